@@ -45,7 +45,6 @@ impl Owner {
     /// The numbers of sessions in the node's own process.
     pub(crate) const SESSIONS: RangeInclusive<u32> = 2..=*Self::WINDOWS.start() - 1;
     /// The owners of roster sessions with a reconnect window: one for each second of its length.
-    /// Releases before 0.1.9 take them for sessions of the process.
     pub(crate) const WINDOWS: RangeInclusive<u32> = (1 << 31) - MAX_WINDOW_SECONDS..=(1 << 31) - 1;
     /// The numbers of the sessions of clients, whose entries have a grace period.
     pub(crate) const CLIENTS: RangeInclusive<u32> = 1 << 31..=u32::MAX;

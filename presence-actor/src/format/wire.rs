@@ -148,12 +148,12 @@ pub(crate) enum Frame {
         last: Option<KnownVersions>,
     },
     /// Asks a home node to execute a command once it has applied the caller's operations up to
-    /// `after`. `confirm` is retired, and always false.
+    /// `after`, and `dependencies`: the writes that other home nodes made for the caller.
     AtomicRequest {
         number: u64,
         command: AtomicCommand,
         after: u64,
-        confirm: bool,
+        dependencies: WireVector,
     },
     /// The result of a command that wrote nothing. Other results are carried by the operation that
     /// the command wrote.
@@ -218,15 +218,8 @@ pub(crate) enum Frame {
     AckRequest {
         seq: u64,
     },
-    /// An `AtomicRequest` that also waits for `dependencies`, the writes that other home nodes made
-    /// for the caller.
-    AtomicRequestAfter {
-        number: u64,
-        command: AtomicCommand,
-        after: u64,
-        confirm: bool,
-        dependencies: WireVector,
-    },
+    /// Retired. It keeps its number.
+    AtomicRequestAfter,
     /// An `AtomicReply` that takes effect once the sender's operations up to `after` are applied.
     AtomicReplyAfter {
         number: u64,
@@ -288,8 +281,7 @@ pub(crate) enum Frame {
     /// Whether the sender's volume has room only for deletions and compaction.
     DiskFull(bool),
     /// How many messages and `Missed` frames the sender has received from this incarnation of the
-    /// peer. The first on a link follows `Hello`, and the peer resends the rest. This and the next
-    /// go only to nodes that have `Capability::Resumption`.
+    /// peer. The first on a link follows `Hello`, and the peer resends the rest.
     Received {
         count: u64,
     },
@@ -297,11 +289,9 @@ pub(crate) enum Frame {
     ReceiptRequest {
         is_last: bool,
     },
-    /// A `LeaseRequest` from a home node that is serving. Its grant has an empty vector. It goes only
-    /// to nodes that have `Capability::LeaseRenewals`.
+    /// A `LeaseRequest` from a home node that is serving. Its grant has an empty vector.
     LeaseRenewal(LeaseTerms),
     /// Asks for a `ProbeReply`. `verdict` says why the sender finds the receiver slow, if it does.
-    /// This and the next two go only to nodes that have `Capability::SlowNodeProbes`.
     Probe {
         verdict: Option<SlowCause>,
     },
@@ -309,12 +299,11 @@ pub(crate) enum Frame {
     /// Why the sender serves no atomic commands, or `None` when it has recovered.
     Slow(Option<SlowCause>),
     /// The sender cannot push, or cannot serve a `Fetch` for, the next operations of this origin that
-    /// the receiver lacks. It goes only to nodes that have `Capability::OpsUnavailable`.
+    /// the receiver lacks.
     OpsUnavailable {
         origin: Origin,
     },
-    /// The sender has published before it first learned of the receiver's subscriptions. This and the
-    /// next two go only to nodes that have `Capability::HeldPackets`.
+    /// The sender has published before it first learned of the receiver's subscriptions.
     EarlierPublishes,
     /// Asks for a `PublishReport` on these topics and patterns.
     PublishQuery {
@@ -325,13 +314,11 @@ pub(crate) enum Frame {
     PublishReport {
         ages_ms: Vec<Option<u64>>,
     },
-    /// The sender's last operation, which may not have been pushed yet. It goes only to nodes that have
-    /// `Capability::Positions`.
+    /// The sender's last operation, which may not have been pushed yet.
     Position {
         seq: u64,
     },
-    /// The sender has found the receiver slow while a `Probe` is unanswered. It goes only to nodes that
-    /// have `Capability::Verdicts`.
+    /// The sender has found the receiver slow while a `Probe` is unanswered.
     Verdict(SlowCause),
 }
 
@@ -490,21 +477,20 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::Position { seq }
         | Frame::Messages { after: seq, .. }
         | Frame::MessagePart { after: seq, .. }
-        | Frame::AtomicRequest { number: seq, .. }
         | Frame::AtomicReply { number: seq, .. }
         | Frame::Cancel { number: seq }
         | Frame::Received { count: seq }
         | Frame::Wait { number: seq, .. }
         | Frame::Offer { number: seq, .. }
         | Frame::CancelWait { number: seq } => return check_sequence(*seq).map(|()| frame),
-        Frame::AtomicRequestAfter {
+        Frame::AtomicRequest {
             number,
             dependencies,
             ..
         } => {
             if dependencies.len() > MAX_DEPENDENCIES {
                 return Err(CodecError::malformed(
-                    "a call with more dependencies than MAX_NEEDS",
+                    "a call with more dependencies than MAX_DEPENDENCIES",
                 ));
             }
             check_sequence(*number)?;
@@ -553,6 +539,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::LeaseExpired
         | Frame::PopsRequest
         | Frame::PopsReply
+        | Frame::AtomicRequestAfter
         | Frame::Status(_)
         | Frame::Raft { .. }
         | Frame::LeaveAck
@@ -691,11 +678,10 @@ mod tests {
             key: b"k"[..].into(),
             wait: None,
         };
-        Frame::AtomicRequestAfter {
+        Frame::AtomicRequest {
             number: 1,
             command,
             after: 0,
-            confirm: false,
             dependencies: vec![(Origin(1), 1); dependencies],
         }
     }
@@ -775,19 +761,7 @@ mod tests {
                 },
                 12,
             ),
-            (
-                Frame::AtomicRequest {
-                    number: 1,
-                    command: AtomicCommand::Pop {
-                        end: End::Left,
-                        key: b"k"[..].into(),
-                        wait: None,
-                    },
-                    after: 0,
-                    confirm: false,
-                },
-                13,
-            ),
+            (request_after(MAX_DEPENDENCIES), 13),
             (
                 Frame::AtomicReply {
                     number: 1,
@@ -854,7 +828,7 @@ mod tests {
                 28,
             ),
             (Frame::AckRequest { seq: 1 }, 29),
-            (request_after(MAX_DEPENDENCIES), 30),
+            (Frame::AtomicRequestAfter, 30),
             (
                 Frame::AtomicReplyAfter {
                     number: 1,

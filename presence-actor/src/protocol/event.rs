@@ -73,11 +73,6 @@ pub enum StateEvent {
         /// The peer.
         peer: NodeId,
     },
-    /// A link has recovered, and the Redis protocol cannot notify subscribers of the gap.
-    ListenersMissedMessages {
-        /// The peer whose messages may be missing.
-        peer: NodeId,
-    },
     /// Another node has also removed an element that `LREM` removed here. Reported at most once a
     /// minute.
     ElementRemovedTwice {

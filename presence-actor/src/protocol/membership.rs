@@ -35,7 +35,7 @@ impl State {
             }
             ClusterEvent::MemberSuspended(member) => self.handle_member_suspended(member, now),
             ClusterEvent::MemberFenced(origin, reason) => self.declare_gone(*origin, *reason, now),
-            ClusterEvent::LinkUp { peer, link } => self.handle_link_up(peer, link.version()),
+            ClusterEvent::LinkUp { peer, .. } => self.handle_link_up(peer),
             ClusterEvent::LinkDown {
                 peer, is_graceful, ..
             } => {

@@ -59,7 +59,7 @@ pub struct Route {
     pub node: NodeId,
     /// Whether it can be reached.
     pub reach: Reach,
-    /// Whether it runs 0.1.6 or an earlier release.
+    /// Always false.
     pub is_old: bool,
 }
 

@@ -41,7 +41,6 @@ pub enum AtomicCommand {
         by: i64,
         seconds: Option<i64>,
     },
-    /// Only sent to nodes that support the edit's link protocol version.
     Edit {
         key: Blob,
         edit: Edit,
@@ -156,7 +155,6 @@ pub(crate) enum Rejection {
     NotAStream {
         found: Type,
     },
-    /// Nodes before 0.1.5 get it as text.
     DiskFull {
         node: String,
     },
@@ -166,7 +164,7 @@ impl From<Error> for Rejection {
     fn from(error: Error) -> Self {
         match error {
             Error::WrongType { found, needed, .. } => Self::WrongType { found, needed },
-            // The key holds a stream. Released callers know no such type.
+            // The key holds a stream, which is stored as a list. The caller restores the name.
             Error::ForeignType { needed, .. } => Self::WrongType {
                 found: Type::List,
                 needed,

@@ -8,7 +8,6 @@
 #![allow(missing_docs)] // the names of fields and variants say it
 
 use headcount_cluster::WallMs;
-use headcount_cluster::link::Capability;
 use serde::{Deserialize, Serialize};
 
 use super::NewEntry;
@@ -88,22 +87,6 @@ impl Edit {
     /// The total size of its arguments, in bytes.
     pub(crate) fn byte_len(&self) -> usize {
         self.values().map(|value| value.len()).sum()
-    }
-
-    /// What a home node needs to execute it, unless all supported releases can.
-    pub(crate) fn capability(&self) -> Option<Capability> {
-        match self {
-            Self::Set { .. }
-            | Self::GetDel
-            | Self::Splice { .. }
-            | Self::SetField { .. }
-            | Self::PopMember { .. }
-            | Self::AppendMessage { .. }
-            | Self::ClearHistory
-            | Self::UpdateScore { .. }
-            | Self::AppendEntry(_) => None,
-            Self::IncrementExpireNx { .. } => Some(Capability::RateLimitEdits),
-        }
     }
 
     /// The fields and values that it names.

@@ -1,9 +1,8 @@
 //! Stored encodings: the values that have no operation or data type of their own.
 //!
 //! Transaction markers, fences, expiries, histories and streams are written as ordinary operations
-//! and lists, so that older releases can replicate and persist them. Only this module knows how:
-//! other code encodes and decodes through its types. The bytes are part of the wire protocol and
-//! of the data file, and never change.
+//! and lists. Only this module knows how: other code encodes and decodes through its types. The
+//! bytes are part of the data file, and never change.
 
 pub mod award_record;
 pub(crate) mod history;

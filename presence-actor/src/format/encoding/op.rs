@@ -97,7 +97,6 @@ pub(crate) fn fold_dependency(
 ///
 /// A node applies the operations between two markers only when it has all of them, whether they
 /// come from a peer or from its data file. A crash therefore never leaves half of a transaction.
-/// Older releases apply a marker as an operation that changes nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TransactionMarker {
     Begin,

@@ -7,8 +7,7 @@
 //!    the caller withdraws it. If it rejected the call, it could accept the next one a moment later.
 //! 2. A caller withdraws its calls newest first, so a former home node executes a prefix of them.
 //! 3. A home node refuses a call if a later call on the key has written. That remains possible if the
-//!    call wrote nothing and its reply was lost, if a leader lost it in an election, or if a node of a
-//!    release before 0.1.7 rejected it.
+//!    call wrote nothing and its reply was lost, or if a leader lost it in an election.
 
 use std::collections::BTreeMap;
 

@@ -315,25 +315,11 @@ impl State {
             .copied()
             .filter(|(origin, _)| *origin != home)
             .collect();
-        let is_older = |peer: &Peer| peer.is_established() && !peer.link.supports(&command);
-        if self.peers.get(&home).is_some_and(is_older) {
-            return self.fail_unsupported(number, home);
-        }
-        let request = if dependencies.is_empty() {
-            Frame::AtomicRequest {
-                number,
-                command,
-                after,
-                confirm: false,
-            }
-        } else {
-            Frame::AtomicRequestAfter {
-                number,
-                command,
-                after,
-                confirm: false,
-                dependencies,
-            }
+        let request = Frame::AtomicRequest {
+            number,
+            command,
+            after,
+            dependencies,
         };
         let sent = self.send_atomic(home, request);
         // With `majority`, a cancelled pop stays open until a leader has reported on it.
@@ -351,29 +337,6 @@ impl State {
                 .unreported_pops
                 .extend(may_pop.map(|home| (number, home)));
         }
-    }
-
-    /// Fails a call that its home node's release does not support.
-    fn fail_unsupported(&mut self, number: u64, home: Origin) {
-        if self
-            .atomic
-            .calls
-            .open
-            .get(&number)
-            .is_some_and(|call| !call.tried_homes.is_empty())
-        {
-            return self.fail_call(number);
-        }
-        let reason = "it runs an older release, which lacks this command; upgrade all nodes first"
-            .to_owned();
-        self.end_call(
-            number,
-            Err(Error::RefusedByHome {
-                home: self.name_of(home),
-                reason,
-            }),
-            RequeueAt::Nowhere,
-        );
     }
 
     /// Resends the calls that a home node rejected, because its view may have changed.

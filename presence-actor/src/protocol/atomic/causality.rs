@@ -4,8 +4,8 @@
 //! This relies on the [fence](crate::replica::writes::fence), an operation that every node applies
 //! only after the operations that it names. A caller gets its reply only after it has applied the
 //! home node's earlier operations. So a fence among those operations delays the reply until the
-//! caller has the data that the fence names. This also works through anti-entropy, through
-//! snapshots and on older releases.
+//! caller has the data that the fence names. This also works through anti-entropy and through
+//! snapshots.
 //!
 //! A home node records for each key what the nodes that used the key had written, and writes the
 //! fence only when *another* node sends a command for that key. So an uncontended command costs no

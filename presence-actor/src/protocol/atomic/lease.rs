@@ -43,7 +43,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use headcount_cluster::link::Capability;
 use headcount_cluster::{Hlc, NodeId, Origin, WallMs};
 
 use super::timestamps::TimestampBounds;
@@ -454,9 +453,7 @@ impl State {
             until,
         };
         for other in others {
-            let peer = self.peers.get(&other);
-            let can_renew = peer.is_some_and(|it| it.link.has(Capability::LeaseRenewals));
-            let frame = if is_renewal && can_renew {
+            let frame = if is_renewal {
                 Frame::LeaseRenewal(terms)
             } else {
                 Frame::LeaseRequest(terms)
@@ -608,9 +605,7 @@ impl State {
         let time = self.lease_time(now);
         // A handover can queue behind a backlog, and a denial would stop all other home nodes.
         let is_agreed = view == self.view_id() || self.slow_nodes.is_handing_over(view);
-        // With `majority`, the request is from an older release, which must not count this node.
-        let is_granted =
-            is_agreed && !self.requires_majority() && !self.has_conflicting_grant(from, view, now);
+        let is_granted = is_agreed && !self.has_conflicting_grant(from, view, now);
         if is_granted {
             self.atomic.lease.granted.insert(from, (view, time));
             self.atomic.lease.timestamps.grant(view, until);

@@ -102,14 +102,11 @@ impl Status {
 }
 
 impl State {
-    /// The peers with a [live status](Peer::live_status). A tool is among them only if an
-    /// older release has made it a voter.
+    /// The peers with a [live status](Peer::live_status), except tools.
     pub(super) fn live_peers(&self) -> impl Iterator<Item = Participant<'_>> {
-        self.peers.values().filter_map(|peer| {
+        let members = self.peers.values().filter(|peer| !peer.is_tool());
+        members.filter_map(|peer| {
             let (origin, status) = (peer.member.origin(), peer.live_status()?);
-            if peer.is_tool() && !self.consensus.known.configuration.is_voter(status.id) {
-                return None;
-            }
             Some(Participant {
                 origin,
                 name: &peer.member.node,
@@ -166,7 +163,7 @@ impl State {
         let availability = if consensus.storage.is_stalled(self.uptime.round()) {
             Availability::Stalled
         } else if self.is_leaving() || self.is_tool() {
-            // No release makes a leaving node a voter.
+            // A leaving node is never made a voter.
             Availability::Leaving
         } else if self.readiness.has_loaded() {
             Availability::Available
@@ -435,8 +432,8 @@ impl State {
         *rounds = if is_idle { *rounds + 1 } else { 0 };
     }
 
-    /// Whether a quorum is present, but none of its voters can win an election. Release 0.1.4 could
-    /// leave such logs, and so can a leader that is lost while it changes the voters.
+    /// Whether a quorum is present, but none of its voters can win an election. A leader that is
+    /// lost while it changes the voters can leave such logs, and so could release 0.1.4.
     pub(super) fn is_deadlocked(&self) -> bool {
         self.consensus.election.idle_rounds >= DEADLOCK_ROUNDS
     }

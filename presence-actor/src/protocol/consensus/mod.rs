@@ -164,7 +164,7 @@ impl State {
         }
     }
 
-    /// Does what a leaving leader of release 0.1.4 did.
+    /// Writes what a leaving leader of release 0.1.4 has left in stored logs.
     #[cfg(test)]
     pub(crate) fn propose_own_removal(&mut self) {
         let raft = &mut self.consensus.raft;

@@ -62,11 +62,6 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             "{peer} has different `voters` than this node: the cluster keeps its present voters until all nodes have the \
              same list"
         ),
-        StateEvent::ListenersMissedMessages { peer } => warn!(
-            %node, %peer,
-            "subscribed Redis clients have missed any messages that were published on {peer} while the link to it was \
-             broken. For messages that must arrive, use a stream"
-        ),
         StateEvent::ElementRemovedTwice { key } => log_removed_twice(node, key),
         StateEvent::ShownWhileLagging { peer } => warn!(
             %node, %peer,

@@ -10,7 +10,6 @@
 
 use std::collections::BTreeMap;
 
-use headcount_cluster::link::Capability;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 use crate::format::wire::{Frame, ProbeReply};
@@ -100,10 +99,7 @@ impl State {
             return Vec::new();
         }
         let peers = self.peers.iter().filter(|(origin, peer)| {
-            peer.up
-                && peer.ready
-                && peer.is_known_to_have(Capability::SlowNodeProbes)
-                && is_eligible(**origin)
+            peer.up && peer.ready && peer.has_been_linked && is_eligible(**origin)
         });
         peers.map(|(origin, _)| *origin).collect()
     }
@@ -130,7 +126,6 @@ impl State {
             if let Some(cause) = peer.response_times.verdict()
                 && !was_slow
                 && peer.link.probed_at.is_some()
-                && peer.link.has(Capability::Verdicts)
             {
                 verdicts.push((peer.member.origin(), cause));
             }
@@ -201,7 +196,8 @@ impl State {
         let cause = self.slow_nodes.announced();
         if cause != announced {
             self.slow_nodes.has_been_slow = true;
-            self.peers.broadcast(understands, &Frame::Slow(cause));
+            self.peers
+                .broadcast(Peer::is_established, &Frame::Slow(cause));
             let event = |node| StateEvent::SlowNode { node, cause };
             self.events.extend(self.replica.node.clone().map(event));
         }
@@ -220,8 +216,6 @@ impl State {
             && !prompt_peers().any(|peer| peer.redis_role.is_candidate);
         (2 * verdicts().count() >= prompt_peers().count()
             && (self.slow_nodes.own != OwnState::Prompt || 2 * all_verdicts > compared.len() + 1)
-            // An older node would keep this one in its view, and so agree with nobody on a lease.
-            && self.peers.all_support(Capability::SlowNodeProbes)
             && !is_only_primary)
             .then_some(cause)
     }
@@ -292,15 +286,11 @@ impl State {
     /// so that a rolling restart of the others does not end the verdict.
     pub(crate) fn send_slowness(&mut self, to: Origin) {
         if self.slow_nodes.has_been_slow
-            && let Some(peer) = self.peers.get_mut(to).filter(|peer| understands(peer))
+            && let Some(peer) = self.peers.get_mut(to).filter(|peer| peer.is_established())
         {
             let cause = self.slow_nodes.announced();
             peer.verdict_on_me = peer.verdict_on_me.or(cause);
             self.peers.send(to, &Frame::Slow(cause));
         }
     }
-}
-
-fn understands(peer: &Peer) -> bool {
-    peer.is_established() && peer.link.has(Capability::SlowNodeProbes)
 }

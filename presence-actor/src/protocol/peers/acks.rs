@@ -2,11 +2,9 @@
 //!
 //! A standalone acknowledgement wakes the writer's thread, although usually no caller is waiting
 //! for it. So the version vector of a gossip round normally serves as one, and a writer that is
-//! waiting requests one explicitly. Nodes before 0.1.6 do not request all that they wait for, and
-//! are acknowledged immediately.
+//! waiting requests one explicitly.
 
 use headcount_cluster::Origin;
-use headcount_cluster::link::{Capabilities, Capability};
 
 use super::Peers;
 use crate::format::wire::Frame;
@@ -29,14 +27,6 @@ pub(crate) struct LinkAcks {
 }
 
 impl LinkAcks {
-    pub(super) fn new(capabilities: Capabilities) -> Self {
-        let is_older = !capabilities.has(Capability::RequestedAcks);
-        Self {
-            urgent_through: if is_older { u64::MAX } else { 0 },
-            ..Self::default()
-        }
-    }
-
     pub(crate) fn is_due(&self) -> bool {
         self.to_request.is_some() || self.is_ack_due()
     }

@@ -25,7 +25,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use bytes::Bytes;
-use headcount_cluster::link::Capability;
 use headcount_cluster::{Member, NodeId, Origin, WallMs};
 use smallvec::SmallVec;
 
@@ -138,11 +137,6 @@ impl Peers {
 
     pub(crate) fn remove(&mut self, origin: Origin) {
         self.by_origin.remove(&origin);
-    }
-
-    /// Whether no peer is known to lack a capability.
-    pub(crate) fn all_support(&self, capability: Capability) -> bool {
-        self.values().all(|peer| !peer.is_known_to_lack(capability))
     }
 
     /// Adds to a peer's outbox.

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use headcount_cluster::link::{Capabilities, Capability};
 use headcount_cluster::{Member, Origin, WallMs};
 
 use super::Fragments;
@@ -12,7 +11,7 @@ use super::overdue::Promptness;
 use super::receipts::Receipts;
 use super::response_times::ResponseTimes;
 use crate::collections::blob::Blob;
-use crate::format::atomic::{AtomicCommand, Dot};
+use crate::format::atomic::Dot;
 use crate::format::consensus::Status;
 use crate::format::dot::OriginIx;
 use crate::format::wire::{KeyDigests, KnownVersions, RedisRole, WireVector};
@@ -70,8 +69,8 @@ pub(crate) struct Peer {
     /// Whether it is Down, and no longer counts as a possible side of a partition.
     pub(crate) is_presumed_dead: bool,
     pub(crate) link: PeerLink,
-    /// The capabilities of its latest link, which are kept after that link has ended.
-    pub(crate) known_capabilities: Option<Capabilities>,
+    /// Whether it has ever had a link. Only then are its messages held for the next one.
+    pub(crate) has_been_linked: bool,
     /// How many links to the peer have broken since it last acknowledged this node's subscriptions.
     /// Its transient messages may be lost until it does so again.
     pub(crate) broken_links: u32,
@@ -139,8 +138,6 @@ pub(crate) struct PeerLink {
     pub(crate) acks: LinkAcks,
     /// Whether this node's position must precede the next frame from the queue.
     pub(crate) is_position_due: bool,
-    /// Empty without a link.
-    capabilities: Capabilities,
     pub(crate) compare_request: Option<CompareRequest>,
     /// The interest version that was sent when the link opened.
     pub(crate) initial_interest: u64,
@@ -193,25 +190,6 @@ pub(crate) struct ServedSnapshot {
     pub(crate) fetched_in: u64,
 }
 
-impl PeerLink {
-    #[inline]
-    pub(crate) fn has(&self, capability: Capability) -> bool {
-        self.capabilities.has(capability)
-    }
-
-    /// Whether the peer can execute a command as its home node.
-    pub(crate) fn supports(&self, command: &AtomicCommand) -> bool {
-        match command {
-            AtomicCommand::Edit { edit, .. } => edit.capability().is_none_or(|it| self.has(it)),
-            AtomicCommand::Pop { .. }
-            | AtomicCommand::SetNx { .. }
-            | AtomicCommand::Getset { .. }
-            | AtomicCommand::CompareAndSet { .. }
-            | AtomicCommand::Increment { .. } => true,
-        }
-    }
-}
-
 impl Peer {
     pub(crate) fn new(member: Member) -> Self {
         Self {
@@ -220,7 +198,7 @@ impl Peer {
             down_since: Uptime::default(),
             is_presumed_dead: false,
             link: PeerLink::default(),
-            known_capabilities: None,
+            has_been_linked: false,
             broken_links: 0,
             interest_acked: None,
             interest_caught_up: 0,
@@ -252,29 +230,6 @@ impl Peer {
         self.link.handshake == Handshake::Complete
     }
 
-    /// Whether its latest link had a capability. False before its first link.
-    #[inline]
-    pub(crate) fn is_known_to_have(&self, capability: Capability) -> bool {
-        self.known_capabilities.is_some_and(|it| it.has(capability))
-    }
-
-    /// Whether its latest link lacked a capability. Also false before its first link.
-    #[inline]
-    pub(crate) fn is_known_to_lack(&self, capability: Capability) -> bool {
-        self.known_capabilities
-            .is_some_and(|it| !it.has(capability))
-    }
-
-    /// Whether the messages to and from the peer resume after a broken link.
-    pub(crate) fn is_resumable(&self) -> bool {
-        self.is_known_to_have(Capability::Resumption)
-    }
-
-    /// Whether it holds the packets of rooms, and reports when it has published.
-    pub(crate) fn holds_packets(&self) -> bool {
-        self.is_known_to_have(Capability::HeldPackets)
-    }
-
     /// Whether it is Down or has no link, and its outbox still accepts resumable messages.
     pub(crate) fn is_held(&self) -> bool {
         if self.is_linked() {
@@ -304,7 +259,7 @@ impl Peer {
 
     /// Reports this node's last operation before anything else that is queued.
     pub(crate) fn announce_position(&mut self) {
-        self.link.is_position_due = self.link.has(Capability::Positions);
+        self.link.is_position_due = self.is_linked();
     }
 
     /// Whether the peer has pending output, given that `head` is the last local operation.
@@ -425,29 +380,18 @@ impl Peer {
         }
     }
 
-    pub(crate) fn open_link(&mut self, capabilities: Capabilities) {
-        if self.is_resumable() && !capabilities.has(Capability::Resumption) {
-            // This link would never resume the backlog.
-            self.outbox = PeerOutbox::default();
-            self.interrupted_at = None;
-            self.interest_acked = None;
-        }
+    pub(crate) fn open_link(&mut self) {
         if self.interrupted_at.is_none() {
             self.gap_due_at = None;
         }
         self.link.handshake = Handshake::Linked;
-        self.link.acks = LinkAcks::new(capabilities);
-        self.link.capabilities = capabilities;
-        self.known_capabilities = Some(capabilities);
+        self.has_been_linked = true;
         self.has_ended = false;
     }
 
     /// Discards the state of the link. Returns how many queued messages are dropped.
     pub(crate) fn reset_link(&mut self) -> u64 {
         self.link = PeerLink::default();
-        if !self.is_resumable() {
-            self.interest_acked = None;
-        }
         self.outbox.handle_link_down()
     }
 

@@ -42,7 +42,7 @@ impl Peers {
             return;
         };
         let receipts = &peer.receipts;
-        if peer.is_linked() && peer.is_resumable() && receipts.acknowledged < receipts.received {
+        if peer.is_linked() && receipts.acknowledged < receipts.received {
             let frame = peer.receipts.acknowledge();
             self.send(to, &frame);
         }

@@ -11,10 +11,8 @@
 //! | delivers operations beyond a gap | asks the author to push again from the gap |
 //! | reports that the log is truncated | fetches them from a third node, or else pulls |
 //!
-//! A `Pull` covers all origins. It is the only request that leads to a snapshot, and the only one
-//! that an older release always answers.
+//! A `Pull` covers all origins. It is the only request that leads to a snapshot.
 
-use headcount_cluster::link::Capability;
 use headcount_cluster::{Origin, WallMs};
 use rand::seq::SliceRandom as _;
 
@@ -168,16 +166,11 @@ impl State {
 
     /// Records that a peer has been sent this node's position, and pushes what follows it.
     pub(super) fn expect_push(&mut self, author: Origin) {
-        let reports_truncation = self.refuses_explicitly(author);
-        let has_loaded = self.pulls.log_source.is_some();
         let (round, stream) = (self.replica.uptime.round(), self.pulls.stream(author));
         stream.push = Push::InSequence;
-        if reports_truncation && stream.is_behind() {
+        if stream.is_behind() {
             stream.expect_backlog(round);
             self.pulls.log_source.get_or_insert(author);
-        } else if !reports_truncation && !self.readiness.is_ready() && !has_loaded {
-            // Only a pull shows whether a snapshot is needed, and a joining node usually needs one.
-            stream.push = Push::Stopped;
         }
     }
 
@@ -303,12 +296,9 @@ impl State {
                     let last = MAX_SEQUENCE;
                     self.send_fetch(origin, Source { peer, last });
                 }
-                let reports_truncation = self.refuses_explicitly(peer);
                 let stream = self.pulls.stream(origin);
                 stream.record_rewind(peer, round);
-                if reports_truncation {
-                    stream.expect_backlog(round);
-                }
+                stream.expect_backlog(round);
             }
             None => {}
         }
@@ -324,30 +314,19 @@ impl State {
             let is_due = |it: &Remedy| is_overdue || is_awaited && matches!(it, Remedy::Fetch(..));
             return hedge().or_else(|| third_node().filter(is_due));
         };
-        let rewind = if author == origin || self.refuses_explicitly(author) {
-            Remedy::Rewind(author)
-        } else {
-            Remedy::Pull(author)
-        };
+        let rewind = Remedy::Rewind(author);
         match stream.push {
             Push::BeyondGap => Some(rewind),
             Push::Stopped => Some(third_node().unwrap_or(Remedy::Pull(author))),
             // A link loses nothing, and an author reports a truncated log, so this is a last resort.
             Push::InSequence | Push::Rewinding
-                if stream.is_push_lost(round)
-                    && stream.is_stuck(round)
-                    && self.refuses_explicitly(author) =>
+                if stream.is_push_lost(round) && stream.is_stuck(round) =>
             {
                 Some(rewind)
             }
             Push::InSequence | Push::Rewinding if stream.is_push_stalled(round) => {
-                let ask_author = if self.refuses_explicitly(author) {
-                    // A leader pushes no backlog.
-                    Some(rewind).filter(|_| author != origin)
-                } else {
-                    Some(Remedy::Pull(author))
-                };
-                third_node().or(ask_author)
+                // A leader pushes no backlog.
+                third_node().or((author != origin).then_some(rewind))
             }
             Push::InSequence | Push::Rewinding => {
                 // A silent link has no backlog with which a larger fetch would compete.
@@ -361,8 +340,10 @@ impl State {
 
     /// A request for the next missing operations to a node other than their author.
     fn ask_third_node(&self, origin: Origin, stream: &Stream, received: u64) -> Option<Remedy> {
+        // The sender of a snapshot may have lost its link during the merge.
+        let is_linked = |peer| self.peers.get(&peer).is_some_and(Peer::is_linked);
         let log_source = self.pulls.log_source.and_then(|peer| {
-            let last = if stream.push == Push::Stopped && self.refuses_explicitly(peer) {
+            let last = if stream.push == Push::Stopped && is_linked(peer) {
                 // No other node is likely to have them, so do not wait for its next vector.
                 stream.target()
             } else {
@@ -375,7 +356,7 @@ impl State {
         });
         let mut sources = log_source.into_iter().chain(stream.third_node());
         let source = sources.find(|it| it.peer != self.node_behind(origin))?;
-        if !self.refuses_explicitly(source.peer) {
+        if !is_linked(source.peer) {
             return Some(Remedy::Pull(source.peer));
         }
         let op_bytes = self.mean_op_bytes(origin).unwrap_or(LARGE_OP_BYTES);
@@ -416,11 +397,6 @@ impl State {
     pub(super) fn is_pushing(&self, origin: Origin) -> bool {
         let is_active = |stream: &Stream| !stream.is_push_silent(self.uptime.round());
         self.linked_author(origin).is_some() && self.pulls.get(origin).is_some_and(is_active)
-    }
-
-    /// Whether a peer says so when it cannot send operations.
-    pub(super) fn refuses_explicitly(&self, peer: Origin) -> bool {
-        (self.peers.get(&peer)).is_some_and(|it| it.link.has(Capability::OpsUnavailable))
     }
 
     fn send_fetch(&mut self, origin: Origin, Source { peer, last }: Source) {

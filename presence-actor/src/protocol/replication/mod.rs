@@ -24,7 +24,6 @@ mod tombstones;
 mod transmit;
 pub(crate) mod write_mark;
 
-use headcount_cluster::link::{Capabilities, Capability};
 use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
 
 use crate::format::wire::Frame;
@@ -32,9 +31,9 @@ use crate::protocol::State;
 use crate::protocol::peers::Peer;
 
 impl State {
-    /// Handles a new link to a member, which uses the given protocol `version`. All state of an
-    /// earlier link is discarded, except for its resumable messages.
-    pub fn handle_link_up(&mut self, member: &Member, version: u16) {
+    /// Handles a new link to a member. All state of an earlier link is discarded, except for its
+    /// resumable messages.
+    pub fn handle_link_up(&mut self, member: &Member) {
         if self.origins.is_gone(member.origin()) {
             return;
         }
@@ -58,8 +57,7 @@ impl State {
         let restored_at = self.restored_at();
         let peer = self.peers.get_or_add(member);
         peer.broken_links += u32::from(is_replaced || peer.interrupted_at.is_some());
-        let capabilities = Capabilities::of(version);
-        peer.open_link(capabilities);
+        peer.open_link();
         peer.link.initial_interest = self.pubsub.interest_version();
         let receipt = peer.receipts.acknowledge();
         self.peers.queue(member.origin(), |outbox| {
@@ -73,10 +71,8 @@ impl State {
                 up,
                 absent,
             });
-            if capabilities.has(Capability::Resumption) {
-                outbox.send(&receipt);
-                outbox.enable_resumption(self.replica.limits.peer_queue_bytes);
-            }
+            outbox.send(&receipt);
+            outbox.enable_resumption(self.replica.limits.peer_queue_bytes);
             self.pubsub.send_all_interest(outbox);
             outbox.set_part_bytes(self.batch_sizes.part_bytes);
             if self.replica.closed {

@@ -177,25 +177,7 @@ impl State {
                 number,
                 command,
                 after,
-                ..
-            } => {
-                self.handle_call(
-                    from,
-                    CallRequest {
-                        number,
-                        command,
-                        after,
-                        dependencies: Vec::new(),
-                    },
-                    now,
-                );
-            }
-            Frame::AtomicRequestAfter {
-                number,
-                command,
-                after,
                 dependencies,
-                ..
             } => {
                 self.handle_call(
                     from,
@@ -242,7 +224,8 @@ impl State {
             | Frame::Confirmed
             | Frame::LeaseExpired
             | Frame::PopsRequest
-            | Frame::PopsReply => return,
+            | Frame::PopsReply
+            | Frame::AtomicRequestAfter => return,
             Frame::RedisRole(role) => self.handle_redis_role(from, role),
             Frame::RedisHost { host, port } => self.handle_redis_host(from, (host, port)),
             Frame::DiskFull(is_full) => self.handle_disk_full(from, is_full),
@@ -283,8 +266,7 @@ impl State {
         // Both have served before their first link, as when one started while the other was paused.
         let is_late = peer.interest_acked.is_none() && ready && self.readiness.is_ready();
         if is_late {
-            self.pubsub
-                .report_earlier_publishes(&mut self.peers, &self.stats, from);
+            self.pubsub.report_earlier_publishes(&mut self.peers, from);
         }
         if let Some((up, absent)) = members {
             // A node that is Up counts as absent here until this node has contacted it.
@@ -318,8 +300,7 @@ impl State {
     }
 
     fn handle_interest_ack(&mut self, from: Origin, version: u64) {
-        let (replica, peers, events) = (&self.replica, &mut self.peers, &mut self.events);
-        (self.pubsub).handle_interest_ack(replica, peers, events, from, version);
+        (self.pubsub).handle_interest_ack(&self.replica, &mut self.peers, from, version);
     }
 
     fn handle_earlier_publishes(&mut self, from: Origin) {

@@ -80,11 +80,9 @@ impl State {
         if let Some(served) = link.and_then(|link| link.served_snapshot.as_mut()) {
             served.fetched_in = self.replica.uptime.round();
         }
-        // An older release asks again in each round for what is still in flight.
-        let has_lost_the_rest = self.refuses_explicitly(from);
         match self.queue_repair(from, first, last) {
-            Some(repair) if has_lost_the_rest => repair.next = first,
-            Some(_) => {}
+            // A peer asks again only if it has lost the rest of the range.
+            Some(repair) => repair.next = first,
             None => self.report_unavailable(from, last.origin),
         }
     }
@@ -116,9 +114,7 @@ impl State {
 
     /// Notifies a peer that it has to get the next operations of an origin elsewhere.
     pub(super) fn report_unavailable(&mut self, to: Origin, origin: Origin) {
-        if self.refuses_explicitly(to) {
-            self.peers.send(to, &Frame::OpsUnavailable { origin });
-        }
+        self.peers.send(to, &Frame::OpsUnavailable { origin });
     }
 
     /// The next committed operations for a peer that does not get the Raft log, if it is their turn.

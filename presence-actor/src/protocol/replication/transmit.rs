@@ -1,7 +1,6 @@
 //! Frame scheduling: chooses what to send to a peer when its link has room.
 
 use bytes::Bytes;
-use headcount_cluster::link::Capability;
 use headcount_cluster::primitives::knobs::Knob;
 use headcount_cluster::{Class, Origin};
 
@@ -114,11 +113,10 @@ impl State {
             return None;
         }
         let Some(run) = me.log.run(cursor, until, self.batch_sizes.frame_bytes) else {
-            // The log was pruned past the peer's cursor. An older release detects that from a vector.
+            // The log was pruned past the peer's cursor.
             peer.link.cursor = None;
             let origin = me.origin;
-            let is_supported = peer.link.has(Capability::OpsUnavailable);
-            return is_supported.then(|| wire::encode(&Frame::OpsUnavailable { origin }));
+            return Some(wire::encode(&Frame::OpsUnavailable { origin }));
         };
         let mut bytes = wire::encode(&Frame::Ops {
             origin: me.origin,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use headcount_cluster::link::handshake::PROTOCOL_MAX;
 use headcount_cluster::primitives::codec;
 use headcount_cluster::primitives::timing::DISCOVERY_ROUNDS;
 use headcount_cluster::{GoneReason, Hlc, Origin, WallClock, WallMs};
@@ -466,7 +465,7 @@ fn a_joiner_whose_only_seed_dies_gets_ready() {
     let seed = world.members[0].clone();
     state.handle_seeds_tried(1);
     state.handle_member_up(&seed, world.now);
-    state.handle_link_up(&seed, PROTOCOL_MAX);
+    state.handle_link_up(&seed);
     state.handle_link_down(seed.origin(), world.now);
     state.handle_member_down(&seed, world.now);
     for _ in 0..4_000 {
@@ -494,8 +493,7 @@ fn a_joiner_with_a_known_peer_starts_alone_only_once_that_peer_is_down() {
     assert_eq!(state.ready(), Some(&ReadyBy::Alone { tried }));
 }
 
-/// A survivor of release 0.1.5 keeps sending gossip to its restarted seed, and introduces itself
-/// only with its next seed probe.
+/// A survivor keeps sending gossip to its restarted seed until it probes that seed again.
 #[test]
 fn a_node_starts_no_cluster_while_a_stranger_contacts_it() {
     let mut now = World::new(1).now;

@@ -11,7 +11,6 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_cluster::link::handshake::PROTOCOL_MAX;
 use headcount_cluster::{GoneReason, Incarnation, Member, NodeId, Origin, WallMs};
 
 use crate::format::dot::Owner;
@@ -148,19 +147,14 @@ impl World {
     }
 
     pub(super) fn link(&mut self, a: usize, b: usize) {
-        self.link_with_version(PROTOCOL_MAX, a, b);
-    }
-
-    /// Links two nodes that speak this version of the protocol with each other.
-    pub(super) fn link_with_version(&mut self, version: u16, a: usize, b: usize) {
         if self.is_linked(a, b) {
             return;
         }
         self.links.insert((a, b), LinkQueues::default());
         self.links.insert((b, a), LinkQueues::default());
         let (first, second) = (self.members[a].clone(), self.members[b].clone());
-        self.nodes[a].handle_link_up(&second, version);
-        self.nodes[b].handle_link_up(&first, version);
+        self.nodes[a].handle_link_up(&second);
+        self.nodes[b].handle_link_up(&first);
     }
 
     pub(super) fn cut(&mut self, a: usize, b: usize) {

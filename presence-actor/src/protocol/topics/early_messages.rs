@@ -114,7 +114,7 @@ impl PubSub {
             }
         }
         if early.has_overflowed || !is_first && !early.messages.is_empty() {
-            self.report_earlier_publishes(peers, stats, to);
+            self.report_earlier_publishes(peers, to);
         }
         self.early = Some(early);
         self.end_early_messages(peers);

@@ -1,22 +1,18 @@
 //! Gap notifications, which warn local subscribers that messages from other nodes may be missing.
 //!
-//! Transient messages, all messages of a node before 0.1.6, and the direct messages of 0.1.6 can be
-//! lost from the moment a link breaks until the peer has received this node's subscriptions again.
-//! For the others, see [`resumption`](super::resumption). The first gap is reported immediately, so that subscribers
-//! see it before any message from the next link. Links often break together, so further gaps are
-//! reported at most once per second.
+//! Transient messages can be lost from the moment a link breaks until the peer has received this
+//! node's subscriptions again. For the others, see [`resumption`](super::resumption). The first gap
+//! is reported immediately, so that subscribers see it before any message from the next link. Links
+//! often break together, so further gaps are reported at most once per second.
 
 use headcount_cluster::Origin;
 
 use super::PubSub;
 use crate::format::wire::Frame;
 use crate::protocol::Replica;
-use crate::protocol::event::{Events, StateEvent};
-use crate::protocol::peers::outbox::PeerOutbox;
-use crate::protocol::peers::{Peer, Peers};
+use crate::protocol::peers::Peers;
 use crate::pubsub::direct;
 use crate::pubsub::message::Delivery;
-use crate::telemetry::stats::Stats;
 
 /// Minimum gossip rounds between two gap notifications: one second at the default interval.
 const GAP_ROUNDS: u64 = 5;
@@ -44,8 +40,8 @@ impl Gaps {
 }
 
 impl PubSub {
-    /// Records that a link broke. The peer's messages may be lost until it has received this node's
-    /// subscriptions again.
+    /// Records that a link broke. The peer's transient messages may be lost until it has received this
+    /// node's subscriptions again.
     pub(crate) fn record_broken_link(
         &mut self,
         replica: &Replica,
@@ -54,10 +50,7 @@ impl PubSub {
     ) {
         if let Some(peer) = peers.get_mut(peer).filter(|peer| peer.is_linked()) {
             peer.broken_links += 1;
-            self.record_transient_gap(replica, peer);
-            if !peer.is_resumable() {
-                self.record_gap(replica, Delivery::Resumable);
-            }
+            self.record_gap(replica, Delivery::Transient);
         }
     }
 
@@ -66,7 +59,6 @@ impl PubSub {
         &mut self,
         replica: &Replica,
         peers: &mut Peers,
-        events: &mut Events,
         from: Origin,
         version: u64,
     ) {
@@ -76,14 +68,14 @@ impl PubSub {
         let initial = peer.link.initial_interest;
         let known = peer.interest_acked;
         if version < initial || Some(version) < known {
-            return; // a node before 0.1.7 also acknowledges the frames that have no version
+            return; // a frame without a version confirms nothing
         }
         peer.interest_acked = Some(version);
         self.confirm_after_writes(replica, peer, version);
         self.check_unawaited(peer, known.unwrap_or(0), version);
         let has_relinked = std::mem::take(&mut peer.broken_links) > 0;
         if has_relinked {
-            self.record_transient_gap(replica, peer);
+            self.record_gap(replica, Delivery::Transient);
         }
         let late = match known {
             Some(known) => {
@@ -100,21 +92,10 @@ impl PubSub {
                 late
             }
             // A node that has restarted is not ready yet, and has published nothing.
-            None if std::mem::take(&mut peer.was_separated) && peer.ready
-                || has_relinked && peer.holds_packets() =>
-            {
+            None if std::mem::take(&mut peer.was_separated) && peer.ready || has_relinked => {
                 self.record_gap(replica, Delivery::Resumable);
                 self.repeat_after_merge(replica, peer);
                 return self.check_all_names(peers, from);
-            }
-            None if has_relinked => {
-                self.record_gap(replica, Delivery::Resumable);
-                self.repeat_after_merge(replica, peer);
-                if self.topics.has_listeners() {
-                    let peer = peer.member.node.clone();
-                    events.push_back(StateEvent::ListenersMissedMessages { peer });
-                }
-                Vec::new()
             }
             None => Vec::new(),
         };
@@ -122,16 +103,9 @@ impl PubSub {
     }
 
     /// Notifies a peer if this node has published without knowing of its subscriptions.
-    pub(crate) fn report_earlier_publishes(&self, peers: &mut Peers, stats: &Stats, to: Origin) {
-        let Some(peer) = peers.get(&to) else {
-            return;
-        };
-        if peer.holds_packets() {
-            if self.publish_times.has_published() {
-                peers.send(to, &Frame::EarlierPublishes);
-            }
-        } else if peer.is_resumable() && stats.messages_published > 0 {
-            peers.queue(to, PeerOutbox::enqueue_gap);
+    pub(crate) fn report_earlier_publishes(&self, peers: &mut Peers, to: Origin) {
+        if self.publish_times.has_published() {
+            peers.send(to, &Frame::EarlierPublishes);
         }
     }
 
@@ -160,13 +134,6 @@ impl PubSub {
         // A gap that is still to come serves as the repeat.
         self.repeated_gaps.is_pending |= !self.gaps[Delivery::Resumable as usize].is_pending;
         self.direct_gaps.is_pending = true;
-    }
-
-    /// Records a gap in the messages that a peer does not hold while it has no link.
-    fn record_transient_gap(&mut self, replica: &Replica, peer: &Peer) {
-        // For an even older peer, the gap of resumable messages covers them.
-        self.direct_gaps.is_pending |= peer.is_resumable() && !peer.holds_packets();
-        self.record_gap(replica, Delivery::Transient);
     }
 
     /// Notifies subscribers that messages may be missing, if a notification is due.

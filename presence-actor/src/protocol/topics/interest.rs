@@ -114,13 +114,9 @@ impl PubSub {
             return Ok(());
         };
         if reset {
-            if peer.is_resumable() {
-                // The old set stays until the new one is complete, or messages would be lost.
-                self.interest.begin_set(from);
-                peer.link.partial_receivers = Some(Vec::new());
-            } else {
-                self.forget_interest(from);
-            }
+            // The old set stays until the new one is complete, or messages would be lost.
+            self.interest.begin_set(from);
+            peer.link.partial_receivers = Some(Vec::new());
         }
         for _ in 0..count {
             let SubscriberCount {

@@ -70,13 +70,6 @@ impl LateNames {
 impl PubSub {
     /// Asks a peer about names that it has learned late, and about those left from an earlier link.
     pub(super) fn check_late_names(&mut self, peers: &mut Peers, peer: Origin, late: Vec<Promise>) {
-        if peers.get(&peer).is_some_and(|it| !it.holds_packets()) {
-            // It cannot be asked, so assume that it has published.
-            for ((kind, name), _) in late {
-                self.notify_loss(kind, &name);
-            }
-            return;
-        }
         for promise in late {
             let names = self.late_names.entry(peer).or_default();
             names.add(Promised::Listeners, promise);
@@ -87,23 +80,17 @@ impl PubSub {
     /// Lists the names for which a subscriber has not waited, now that a peer has acknowledged them. A peer
     /// that is not ready holds its messages, or has promised nothing.
     pub(super) fn check_unawaited(&mut self, peer: &Peer, known: u64, acked: u64) {
-        for promise @ ((kind, name), _) in self.topics.unawaited(known, acked) {
-            if peer.is_tool() || known == 0 && !peer.ready {
-                return;
-            } else if peer.holds_packets() {
-                let names = self.late_names.entry(peer.member.origin()).or_default();
-                names.add(Promised::Applications, promise.clone());
-            } else {
-                self.topics.notify_applications(*kind, name);
-            }
+        if peer.is_tool() || known == 0 && !peer.ready {
+            return;
+        }
+        for promise in self.topics.unawaited(known, acked) {
+            let names = self.late_names.entry(peer.member.origin()).or_default();
+            names.add(Promised::Applications, promise.clone());
         }
     }
 
     /// Like [`check_late_names`](Self::check_late_names), for the names of all listeners.
     pub(super) fn check_all_names(&mut self, peers: &mut Peers, peer: Origin) {
-        if peers.get(&peer).is_some_and(|it| !it.holds_packets()) {
-            return self.topics.notify_all_listeners_of_loss();
-        }
         if self.topics.has_listeners() {
             let scan = Some((ScanCursor::default(), self.interest_version()));
             self.late_names.entry(peer).or_default().scan = scan;

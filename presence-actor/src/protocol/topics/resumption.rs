@@ -22,7 +22,7 @@ use crate::types::limits::MAX_INTERRUPTION;
 const RECEIPT_ROUNDS: u64 = 25;
 
 impl PubSub {
-    /// Discards the state of a peer's link, and holds its messages if a later link can resume.
+    /// Discards the state of a peer's link, and holds its messages for the next one.
     pub(crate) fn reset_link(
         &mut self,
         replica: &Replica,
@@ -33,9 +33,7 @@ impl PubSub {
         let Some(peer) = peers.get_mut(origin) else {
             return;
         };
-        if !peer.is_resumable() {
-            self.interest.forget(origin);
-        } else if peer.interrupted_at.is_none() {
+        if peer.has_been_linked && peer.interrupted_at.is_none() {
             let now = replica.uptime.uptime();
             peer.interrupted_at = Some(now);
             peer.gap_due_at = Some(now.plus(MAX_INTERRUPTION));
@@ -45,9 +43,6 @@ impl PubSub {
         }
         stats.messages_dropped += peer.reset_link();
         self.direct.record_loss(origin, Delivery::Transient);
-        if !peer.is_resumable() {
-            self.direct.record_loss(origin, Delivery::Resumable);
-        }
         self.limit_backlogs(replica, peers, stats);
     }
 
@@ -132,10 +127,7 @@ impl PubSub {
             self.record_gap(replica, Delivery::Transient);
         }
         // The peer has ended during a pause of this node, probably with a backlog for it.
-        if replica.stalls.is_recent(StallLength::Long, now)
-            && peer.is_resumable()
-            && !peer.is_tool()
-        {
+        if replica.stalls.is_recent(StallLength::Long, now) && !peer.is_tool() {
             self.topics.notify_all_listeners_of_loss();
         }
         peer.gap_due_at = None;
@@ -149,7 +141,7 @@ impl PubSub {
         peers: &Peers,
         origin: Origin,
     ) {
-        let is_harmless = |peer: &Peer| peer.known_capabilities.is_some() || peer.is_tool();
+        let is_harmless = |peer: &Peer| peer.has_been_linked || peer.is_tool();
         if !peers.get(&origin).is_some_and(is_harmless) {
             self.record_gap(replica, Delivery::Resumable);
         }

@@ -1,8 +1,8 @@
 //! The stored type of sorted sets.
 //!
-//! A sorted set is a hash of scores whose key is a member of the set [`SORTED_SETS_KEY`], so older
-//! releases replicate and store it. A sorted-set command adds this *mark* after its write. Creating
-//! a hash removes a mark that a deleted key has left, and a background sweep removes the others.
+//! A sorted set is a hash of scores whose key is a member of the set [`SORTED_SETS_KEY`]. A
+//! sorted-set command adds this *mark* after its write. Creating a hash removes a mark that a deleted
+//! key has left, and a background sweep removes the others.
 //!
 //! Release 0.1.3 stored no marks, and its primary mode took any hash of numbers for a sorted set.
 //! Job queues delete jobs that they find in no `zset`, so that rule still applies to the entries

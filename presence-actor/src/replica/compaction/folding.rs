@@ -7,7 +7,7 @@
 //! A fold is an ordinary removal, which erases the other entries completely. For a counter, it also
 //! subtracts their negated sum from the latest entry, so the total stays the same: entries of 100
 //! and 11 become one entry of 111. A fold adds no entry. So a concurrent `DEL` or `SET` that has
-//! observed all dormant entries leaves nothing behind, and nodes before 0.1.2 can apply a fold too.
+//! observed all dormant entries leaves nothing behind.
 //!
 //! Two nodes may fold concurrently. Each folds a prefix of the same sequence of entries, so one
 //! fold contains the other and both orders give the same result. `docs/internals/disk.md` explains

@@ -1,8 +1,8 @@
 //! The values of offline marks, which are the same in a cluster and on Redis.
 //!
 //! A *login mark* is the reference of a session. An *end mark* is `end:1 REFERENCE SINCE END CAUSE`,
-//! with times in milliseconds, and then a space and the metadata if it has any. Release 0.1.8 treats
-//! all values as opaque, and its own read as the login marks of sessions that do not exist.
+//! with times in milliseconds, and then a space and the metadata if it has any. The values that
+//! release 0.1.8 stored read as the login marks of sessions that do not exist.
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;

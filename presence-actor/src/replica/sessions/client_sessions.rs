@@ -5,8 +5,7 @@
 //!
 //! - When the connection breaks, its node delays the operation that ends the session.
 //! - When a node stops being Up, every other node delays hiding or dropping the entries of its
-//!   clients. They are recognized by the range of their [`Owner`], so nothing is sent or stored,
-//!   and nodes before 0.1.3 treat them like those of any other session.
+//!   clients. They are recognized by the range of their [`Owner`], so nothing is sent or stored.
 //!
 //! A client that reconnects gets a new session and writes its entries again. A session is never
 //! resumed, so no two nodes have to agree on where a client is connected.

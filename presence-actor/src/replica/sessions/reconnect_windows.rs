@@ -2,8 +2,7 @@
 //!
 //! Such a session is an ephemeral entry whose [`Owner`] encodes the window. Each node shows it until
 //! its author has been lost for that long, so a loss writes nothing for each session, needs no
-//! majority, and leaves nothing to repair if the author returns. A release before 0.1.9 hides it at
-//! once, like any other ephemeral entry.
+//! majority, and leaves nothing to repair if the author returns.
 //!
 //! A node that joins later must count from the same moment. The witnesses of a loss therefore store its
 //! time in [`LOSSES_KEY`]. That record is kept until the origin is forgotten, because until then a log

@@ -54,7 +54,7 @@ pub(crate) struct PeerOutbox {
     /// The number of interest versions without names in `items`. No two are adjacent.
     versions: usize,
     dropped: u64,
-    /// `None` for a peer that does not acknowledge messages.
+    /// `None` until the first link between the two incarnations.
     unacked: Option<Unacked>,
     /// Takes the messages from the break of a link until the next one resumes.
     backlog: Option<Backlog>,
@@ -163,7 +163,7 @@ impl PeerOutbox {
     }
 
     /// Keeps sent messages, up to `limit_bytes`, until the peer acknowledges them. Call it for each
-    /// new link to a peer that does so.
+    /// new link.
     pub(crate) fn enable_resumption(&mut self, limit_bytes: usize) {
         self.unacked
             .get_or_insert_with(|| Unacked::new(limit_bytes));
@@ -267,14 +267,6 @@ impl PeerOutbox {
                 count: 1,
             }),
         }
-    }
-
-    /// Queues a notice that messages on any topic may be missing.
-    pub(crate) fn enqueue_gap(&mut self) {
-        self.push(TopicItem::Missed {
-            topic: None,
-            count: 1,
-        });
     }
 
     /// Queues the local subscriber count of a name.

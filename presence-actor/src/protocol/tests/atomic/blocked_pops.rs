@@ -194,7 +194,7 @@ fn a_stale_claim_does_not_end_a_wait_that_has_no_offer() {
             number: 77,
             command,
             after: 0,
-            confirm: false,
+            dependencies: Vec::new(),
         },
     );
     assert!(

@@ -1,34 +1,10 @@
-//! Atomic edits are executed once, and never sent to a home that does not support them.
-
-use headcount_cluster::link::Capability;
+//! Atomic edits are executed once.
 
 use super::*;
 use crate::format::atomic::{Edit, WriteCondition};
 use crate::protocol::tests::world::drain;
 
 type Prepare = fn(&mut World, &str);
-
-#[test]
-fn an_edit_for_a_home_of_an_older_release_fails_with_a_reason() {
-    let mut world = World::new(2);
-    world.cut(0, 1);
-    world.link_with_version(Capability::RateLimitEdits.first_version() - 1, 0, 1);
-    world.settle_and_prune();
-    let name = world.key_with_home(1);
-    let limit = AtomicCommand::Edit {
-        key: key(&name),
-        edit: Edit::IncrementExpireNx { by: 1, seconds: 1 },
-    };
-    let (mut edit, mut counted) = (world.call(0, limit), world.call(0, incr(&name)));
-    world.flush();
-    let Some(Err(Error::RefusedByHome { reason, .. })) = edit.outcome() else {
-        panic!("{edit:?}")
-    };
-    assert!(reason.contains("older release"), "{reason}");
-    assert_eq!(counted.outcome(), Some(Ok(AtomicReply::Number(1))));
-    world.settle_and_prune();
-    world.assert_no_open_calls();
-}
 
 #[test]
 fn the_next_home_does_not_repeat_an_edit_that_a_live_node_has_seen() {

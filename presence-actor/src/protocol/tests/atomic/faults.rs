@@ -37,7 +37,7 @@ impl InFlightFrame {
     pub(super) fn is_request(&self) -> bool {
         matches!(
             wire::decode(&mut &self.frame[..]),
-            Ok(Frame::AtomicRequest { .. } | Frame::AtomicRequestAfter { .. })
+            Ok(Frame::AtomicRequest { .. })
         )
     }
 }

@@ -7,11 +7,9 @@ use super::primary::candidates;
 use super::*;
 use crate::format::wire::Frame;
 
-/// Node 0 serves, and has a link of this version to node 1.
-fn serving(version: u16) -> World {
+/// Two nodes, of which node 0 serves.
+fn serving() -> World {
     let mut world = World::new(2);
-    world.cut(0, 1);
-    world.link_with_version(version, 0, 1);
     world.settle();
     world.run_until_serving(0, &[0, 1]);
     world
@@ -36,25 +34,23 @@ fn is_lease_request(frame: &InFlightFrame) -> bool {
 }
 
 #[test]
-fn a_serving_home_gets_no_vector_except_from_an_earlier_release() {
-    for (version, has_vector) in [(9, false), (8, true)] {
-        let mut world = serving(version);
-        let requests = requests_within(&mut world, 2);
-        world.deliver_frame(&requests[0]);
-        let grants = world
-            .take_sent(1, 0)
-            .into_iter()
-            .filter_map(|it| match it.decode() {
-                Frame::LeaseReply { vector, .. } => Some(!vector?.is_empty()),
-                _ => None,
-            });
-        assert_eq!(grants.collect::<Vec<_>>(), [has_vector]);
-    }
+fn a_serving_home_gets_no_vector() {
+    let mut world = serving();
+    let requests = requests_within(&mut world, 2);
+    world.deliver_frame(&requests[0]);
+    let grants = world
+        .take_sent(1, 0)
+        .into_iter()
+        .filter_map(|it| match it.decode() {
+            Frame::LeaseReply { vector, .. } => vector,
+            _ => None,
+        });
+    assert_eq!(grants.collect::<Vec<_>>(), [vec![]]);
 }
 
 #[test]
 fn a_renewal_that_is_granted_after_a_lapse_does_not_resume_serving() {
-    let mut world = serving(9);
+    let mut world = serving();
     let name = world.key_with_home(0);
     let requests = requests_within(&mut world, 5);
     assert!(matches!(requests[0].decode(), Frame::LeaseRenewal(_)));
@@ -76,7 +72,7 @@ fn a_renewal_that_is_granted_after_a_lapse_does_not_resume_serving() {
 /// A home node that serves without an unresponsive peer resumes as soon as no denial stands.
 #[test]
 fn a_denied_renewal_that_is_granted_later_does_not_resume_serving() {
-    let mut world = serving(9);
+    let mut world = serving();
     let name = world.key_with_home(0);
     let mut renewal = None;
     for _ in 0..20 {
@@ -301,7 +297,7 @@ fn run_with_gossip_every(round_ms: u64, world: &mut World, check: impl Fn(&mut W
 fn a_home_keeps_its_lease_for_its_own_commands_however_slow_gossip_is() {
     for round_ms in [200, 500, 1_000, 5_000] {
         for pause_ms in [100, 1_250] {
-            let mut world = serving(9);
+            let mut world = serving();
             let name = world.key_with_home(0);
             run_with_gossip_every(round_ms, &mut world, |world, elapsed_ms| {
                 if elapsed_ms % pause_ms == 0 {
@@ -327,7 +323,7 @@ fn a_primary_keeps_its_lease_for_reads_however_slow_gossip_is() {
 
 #[test]
 fn a_command_after_renewals_have_stopped_renews_the_lease_at_once() {
-    let mut world = serving(9);
+    let mut world = serving();
     let name = world.key_with_home(0);
     assert!(world.call(0, incr(&name)).outcome().is_some());
     for _ in 0..11 {

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use headcount_cluster::link::Capability;
-
 use super::faults::{ROUND_MS, key_where};
 use super::*;
 use crate::protocol::{State, StateEvent};
@@ -125,23 +123,16 @@ fn a_flapping_leader_loses_the_lead_once() {
 /// On a saturated link, each further trip takes longer than the one before.
 #[test]
 fn a_verdict_does_not_wait_for_the_reply_to_a_probe() {
-    let version = Capability::Verdicts.first_version();
-    for (version, expected) in [(version, 1), (version - 1, 0)] {
-        let mut world = cluster(3, any);
+    let mut world = cluster(3, any);
+    world.settle();
+    world.flap(&[0], 1);
+    for _ in 0..3 * FLAP_ROUNDS {
+        world.run_round_without(&[0]);
         for peer in [1, 2] {
-            world.cut(0, peer);
-            world.link_with_version(version, 0, peer);
+            while world.deliver(peer, 0, false) {}
         }
-        world.settle();
-        world.flap(&[0], 1);
-        for _ in 0..3 * FLAP_ROUNDS {
-            world.run_round_without(&[0]);
-            for peer in [1, 2] {
-                while world.deliver(peer, 0, false) {}
-            }
-        }
-        assert_eq!(world.nodes[0].slow_nodes().len(), expected, "{version}");
     }
+    assert_eq!(world.nodes[0].slow_nodes().len(), 1);
 }
 
 #[test]
@@ -292,21 +283,6 @@ fn a_node_remains_slow_through_a_rolling_restart_of_the_others() {
     assert_eq!(world.slow(), ["n0"]);
     let mut events = std::iter::from_fn(|| world.nodes[0].poll_event());
     assert!(!events.any(|it| matches!(it, StateEvent::SlowNode { .. })));
-}
-
-#[test]
-fn no_node_is_slow_while_one_runs_an_older_release() {
-    let mut world = cluster(5, any);
-    world.flap(&[0], FLAPS);
-    assert_eq!(world.slow(), ["n0"]);
-    let old = world.add_with_peers(member(5, 6000), any(5), &[]);
-    for node in 0..old {
-        world.set_status(node, old, true);
-        world.set_status(old, node, true);
-        world.link_with_version(Capability::SlowNodeProbes.first_version() - 1, node, old);
-    }
-    world.flap(&[0], FLAPS);
-    assert_eq!(world.slow(), [""; 0]);
 }
 
 #[test]

@@ -424,7 +424,7 @@ fn a_home_queues_commands_up_to_the_limit_and_then_replies_overloaded() {
             number,
             command,
             after: 0,
-            confirm: false,
+            dependencies: Vec::new(),
         })
     };
     // The frames arrive back to back, so the home has no time to obtain a lease from its peer.

@@ -1,5 +1,5 @@
 //! The exact operations that commands write for values without an operation of their own.
-//! Released nodes and existing data files depend on these bytes.
+//! Existing data files depend on these bytes.
 
 use headcount_cluster::{Origin, WallMs};
 

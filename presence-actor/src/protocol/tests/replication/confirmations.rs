@@ -1,14 +1,10 @@
 //! When a writer receives confirmation that its operations were applied.
 
-use headcount_cluster::link::handshake::{PROTOCOL_MAX, PROTOCOL_MIN};
-
 use crate::protocol::tests::world::World;
 
 /// Node 0 has written, and has sent nothing yet.
-fn with_unsent_write(version: u16) -> World {
+fn with_unsent_write() -> World {
     let mut world = World::new(2);
-    world.cut(0, 1);
-    world.link_with_version(version, 0, 1);
     world.subscribe(0, "topic");
     world.flush();
     world.set(0, "k", "v");
@@ -35,7 +31,7 @@ fn a_confirmation_is_delayed_until_a_gossip_round_a_waiting_writer_or_many_write
         |world| world.fill(0, "set", 1_000),
     ];
     for cause in causes {
-        let mut world = with_unsent_write(PROTOCOL_MAX);
+        let mut world = with_unsent_write();
         assert!(!is_confirmed(&mut world));
         world.nodes[1].publish(b"topic", b"").unwrap();
         assert!(!is_confirmed(&mut world));
@@ -58,7 +54,7 @@ fn every_peer_confirms_within_two_cycles_of_gossip() {
 
 #[test]
 fn a_wait_outlasts_a_broken_link() {
-    let mut world = with_unsent_write(PROTOCOL_MAX);
+    let mut world = with_unsent_write();
     world.nodes[0].request_acks();
     world.cut(0, 1);
     world.link(0, 1);
@@ -68,14 +64,9 @@ fn a_wait_outlasts_a_broken_link() {
 
 #[test]
 fn a_wait_sent_before_its_operation_applies_only_to_that_operation() {
-    let mut world = with_unsent_write(PROTOCOL_MAX);
+    let mut world = with_unsent_write();
     world.nodes[0].request_acks();
     assert!(is_confirmed(&mut world));
     world.set(0, "k", "w");
     assert!(!is_confirmed(&mut world));
-}
-
-#[test]
-fn a_peer_of_an_earlier_release_is_confirmed_without_a_request() {
-    assert!(is_confirmed(&mut with_unsent_write(PROTOCOL_MIN)));
 }

@@ -133,11 +133,11 @@ fn rare_frames() -> Vec<Frame> {
             gone: vec![(member(7, 1).origin(), 0)],
             reason: GoneReason::Left,
         },
-        Frame::AtomicRequestAfter {
+        Frame::AtomicRequestAfter,
+        Frame::AtomicRequest {
             number: 1,
             command: command.clone(),
             after: 2,
-            confirm: true,
             dependencies: vector.clone(),
         },
         Frame::AtomicReplyAfter {
@@ -150,7 +150,7 @@ fn rare_frames() -> Vec<Frame> {
             number: 1,
             command,
             after: 2,
-            confirm: true,
+            dependencies: Vec::new(),
         },
         Frame::AtomicReply {
             number: 1,
@@ -259,7 +259,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::Missed { .. } => 27,
         Frame::MessagePart { .. } => 28,
         Frame::AckRequest { .. } => 29,
-        Frame::AtomicRequestAfter { .. } => 30,
+        Frame::AtomicRequestAfter => 30,
         Frame::AtomicReplyAfter { .. } => 31,
         Frame::Fetch { .. } => 32,
         Frame::CompareRequest { .. } => 33,

@@ -1,8 +1,5 @@
 //! Confirmations and the last gap follow the writes that preceded the missed messages.
 
-use headcount_cluster::link::Capability;
-use headcount_cluster::link::handshake::PROTOCOL_MAX;
-
 use super::resumption::{ROUNDS_UNTIL_DISCARDED, RedisClient, publish, subscribed, texts};
 use crate::format::dot::Owner;
 use crate::protocol::tests::atomic::faults::InFlightFrame;
@@ -80,37 +77,34 @@ fn a_node_that_always_lags_keeps_confirming_subscriptions() {
 
 #[test]
 fn a_gap_is_repeated_after_the_missed_writes_for_applications_only() {
-    for version in [PROTOCOL_MAX, Capability::Positions.first_version() - 1] {
-        let (mut world, mailbox) = subscribed();
-        let node = &mut world.nodes[1];
-        let (handle, reader) = (
-            node.pubsub.new_handle_id(),
-            Reader::Internal(Delivery::Resumable),
-        );
-        let (_, internal, _) =
-            (node.subscribe(Topic, b"t", handle, Owner::SHARED, reader)).unwrap();
-        let unrelated = world.subscribe(1, "other");
-        let gap_channel = world.subscribe(1, "__headcount__:gap");
-        world.flush();
-        world.cut(0, 1);
-        world.run_rounds(ROUNDS_UNTIL_DISCARDED);
-        world.set(0, "map", "new");
-        publish(&mut world, "t", "lost");
-        world.link_with_version(version, 0, 1);
-        let writes = exchange_all_but_writes(&mut world);
-        let client = RedisClient::listen(&mut world, Topic, b"t");
-        for mailbox in [&mailbox, &internal] {
-            assert_eq!(texts(mailbox), ["gap", "gap 1"]);
-        }
-        texts(&unrelated);
-        texts(&gap_channel);
-
-        deliver(&mut world, &writes);
-        world.settle();
-        let repeats = [&mailbox, &gap_channel, &internal, &unrelated].map(|it| texts(it).join(" "));
-        assert_eq!(repeats, ["gap", "gap", "", ""]);
-        assert_eq!(client.state(), (0, false));
+    let (mut world, mailbox) = subscribed();
+    let node = &mut world.nodes[1];
+    let (handle, reader) = (
+        node.pubsub.new_handle_id(),
+        Reader::Internal(Delivery::Resumable),
+    );
+    let (_, internal, _) = (node.subscribe(Topic, b"t", handle, Owner::SHARED, reader)).unwrap();
+    let unrelated = world.subscribe(1, "other");
+    let gap_channel = world.subscribe(1, "__headcount__:gap");
+    world.flush();
+    world.cut(0, 1);
+    world.run_rounds(ROUNDS_UNTIL_DISCARDED);
+    world.set(0, "map", "new");
+    publish(&mut world, "t", "lost");
+    world.link(0, 1);
+    let writes = exchange_all_but_writes(&mut world);
+    let client = RedisClient::listen(&mut world, Topic, b"t");
+    for mailbox in [&mailbox, &internal] {
+        assert_eq!(texts(mailbox), ["gap", "gap 1"]);
     }
+    texts(&unrelated);
+    texts(&gap_channel);
+
+    deliver(&mut world, &writes);
+    world.settle();
+    let repeats = [&mailbox, &gap_channel, &internal, &unrelated].map(|it| texts(it).join(" "));
+    assert_eq!(repeats, ["gap", "gap", "", ""]);
+    assert_eq!(client.state(), (0, false));
 }
 
 #[test]

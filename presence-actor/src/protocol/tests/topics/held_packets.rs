@@ -1,11 +1,10 @@
 //! Resumable messages on direct topics, which carry the packets of rooms.
 
 use headcount_cluster::ClusterEvent;
-use headcount_cluster::link::Capability;
 
 use super::direct::arrivals;
 use super::resumption::{ROUNDS_OF_30_S, ROUNDS_UNTIL_DISCARDED, relink, report_crash};
-use crate::protocol::tests::world::{World, member};
+use crate::protocol::tests::world::World;
 use crate::pubsub::Delivery;
 use crate::pubsub::direct::{DirectMessage, Reach, SendOutcome};
 use crate::types::batch_sizes::BatchSizes;
@@ -117,19 +116,6 @@ fn a_crash_fails_held_requests_and_gives_receivers_a_gap() {
     assert_eq!(arrivals(&mut world, 0), ["lost n1"]);
     assert_eq!(arrivals(&mut world, 1), ["a gap"]);
     assert_eq!(world.nodes[0].held_nodes().count(), 0);
-}
-
-#[test]
-fn a_broken_link_to_a_peer_of_0_1_6_is_a_gap_at_once() {
-    let mut world = World::new(1);
-    world.add_with_peers(member(1, 1), Limits::default(), &[]);
-    for (node, peer) in [(0, 1), (1, 0)] {
-        world.nodes[node].handle_member_up(&world.members[peer], world.now);
-    }
-    world.link_with_version(Capability::Resumption.first_version(), 0, 1);
-    let mut world = receiving(world);
-    break_link(&mut world);
-    assert_eq!(arrivals(&mut world, 1), ["a gap"]);
 }
 
 #[test]

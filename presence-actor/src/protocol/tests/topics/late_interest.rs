@@ -1,10 +1,8 @@
 //! Subscriptions that a peer learns of late: a Redis client is disconnected only if it may have missed
 //! a message.
 
-use headcount_cluster::link::Capability;
-
 use super::resumption::{RedisClient, publish, relink, subscribed};
-use crate::protocol::tests::world::{World, member};
+use crate::protocol::tests::world::member;
 use crate::pubsub::SubscriptionKind::{Pattern, Topic};
 use crate::types::limits::Limits;
 
@@ -75,20 +73,6 @@ fn more_names_than_fit_into_one_query_are_all_checked() {
     relink(&mut world, 0, 1);
     let disconnected: Vec<usize> = (0..100).filter(|n| is_disconnected(&clients[*n])).collect();
     assert_eq!(disconnected, [99]);
-}
-
-#[test]
-fn a_peer_of_0_1_6_is_assumed_to_have_published() {
-    let mut world = World::new(1);
-    world.add_with_peers(member(1, 1), Limits::default(), &[]);
-    for (node, peer) in [(0, 1), (1, 0)] {
-        world.nodes[node].handle_member_up(&world.members[peer], world.now);
-    }
-    world.link_with_version(Capability::Resumption.first_version(), 0, 1);
-    world.settle();
-    let client = RedisClient::subscribe(&mut world, b"room");
-    world.settle();
-    assert!(is_disconnected(&client));
 }
 
 #[test]

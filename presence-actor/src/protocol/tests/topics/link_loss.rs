@@ -1,31 +1,13 @@
-//! Broken or missing links: subscribing does not wait for the peer, and subscribers are notified of
-//! a gap if the peer's release cannot resume.
-
-use std::sync::Arc;
+//! Broken or missing links: subscribing does not wait for the peer, and subscribers of transient
+//! messages are notified of a gap.
 
 use headcount_cluster::{ClusterEvent, Incarnation, Member, NodeId};
 
-use crate::internal::{ListenerMessage, MessageListener};
-use crate::protocol::StateEvent;
+use crate::format::dot::Owner;
 use crate::protocol::peers::FIRST_LINK_ROUNDS;
-use crate::protocol::tests::world::{World, drain, member};
-use crate::pubsub::direct::DirectEvent;
-use crate::pubsub::{Event, SubscriptionKind};
+use crate::protocol::tests::world::{World, drain};
+use crate::pubsub::{Delivery, Event, Reader, SubscriptionKind};
 use crate::types::limits::Limits;
-use crate::types::reserved_keys::DIRECT_PREFIX;
-
-/// The link protocol of 0.1.5.
-const WITHOUT_RESUMPTION: u16 = 8;
-
-fn world_without_resumption() -> World {
-    let mut world = World::new(1);
-    world.add_with_peers(member(1, 1), Limits::default(), &[]);
-    for (node, peer) in [(0, 1), (1, 0)] {
-        world.nodes[node].handle_member_up(&world.members[peer], world.now);
-    }
-    world.link_with_version(WITHOUT_RESUMPTION, 0, 1);
-    world
-}
 
 fn is_interest_acked(world: &World, node: usize) -> bool {
     world.nodes[node].acked_interest_version() == world.nodes[node].pubsub.interest_version()
@@ -65,96 +47,42 @@ fn a_new_subscriber_waits_only_briefly_for_a_peer_that_was_never_linked() {
 }
 
 #[test]
-fn a_restored_link_is_reported_if_a_redis_client_is_subscribed() {
-    #[derive(Debug)]
-    struct RedisClient;
-
-    impl MessageListener for RedisClient {
-        fn on_message(&self, _: &mut ListenerMessage<'_>) {}
-
-        fn on_gap(&self) {
-            panic!("a client that is disconnected may not subscribe again");
-        }
-    }
-
-    let mut world = world_without_resumption();
-    let client: Arc<dyn MessageListener> = Arc::new(RedisClient);
-    let subscribed = world.nodes[1].listen(SubscriptionKind::Topic, &[b"t"], &client);
-    subscribed.unwrap();
+fn transient_subscribers_get_a_gap_when_a_link_breaks_and_when_it_is_restored() {
+    let mut world = World::new(2);
+    let node = &mut world.nodes[1];
+    let handle = node.pubsub.new_handle_id();
+    let reader = Reader::Internal(Delivery::Transient);
+    let subscribed = node.subscribe(SubscriptionKind::Topic, b"t", handle, Owner::SHARED, reader);
+    let (_, mailbox, _) = subscribed.unwrap();
     world.settle();
-    for (node, peer) in [(0, 1), (1, 0)] {
-        let broken = ClusterEvent::LinkDown {
-            peer: world.members[peer].clone(),
-            reason: "cut".to_owned(),
-            is_graceful: false,
-        };
-        world.nodes[node].handle_cluster(&broken, world.now);
-    }
-    world.cut(0, 1);
-    world.link_with_version(WITHOUT_RESUMPTION, 0, 1);
-    world.settle();
-    let reports = [0, 1].map(|node| {
-        let events = std::iter::from_fn(|| world.nodes[node].poll_event());
-        let is_report = |it: &StateEvent| matches!(it, StateEvent::ListenersMissedMessages { .. });
-        events.filter(is_report).count()
+    assert_eq!(drain(&mailbox), []);
+    let gap = [Event::Gap { missed: None }];
+    let [broken, left] = [false, true].map(|is_graceful| ClusterEvent::LinkDown {
+        peer: world.members[0].clone(),
+        reason: "cut".to_owned(),
+        is_graceful,
     });
-    assert_eq!(reports, [0, 1]);
-}
-
-#[test]
-fn subscribers_get_a_gap_when_a_link_breaks_and_when_it_is_restored() {
-    let mut world = world_without_resumption();
-    let mailbox = world.subscribe(1, "t");
-    world.nodes[1].register_receiver(DIRECT_PREFIX).unwrap();
-    world.settle();
-    assert_eq!(
-        (drain(&mailbox), world.nodes[1].take_arrivals()),
-        (vec![], vec![])
-    );
-    let gap = || {
-        (
-            vec![Event::Gap { missed: None }],
-            vec![DirectEvent::Gap { topic: None }],
-        )
-    };
-    let end = |is_leave| {
-        let peer = world.members[0].clone();
-        ClusterEvent::LinkDown {
-            peer,
-            reason: "cut".to_owned(),
-            is_graceful: is_leave,
-        }
-    };
-    let [broken, left] = [end(false), end(true)];
     let later = |world: &mut World| {
         for _ in 0..5 {
             world.gossip(1);
         }
-        (drain(&mailbox), world.nodes[1].take_arrivals())
+        drain(&mailbox)
     };
     world.nodes[1].handle_cluster(&broken, world.now);
-    assert_eq!(
-        (drain(&mailbox), world.nodes[1].take_arrivals()),
-        gap(),
-        "at once"
-    );
+    assert_eq!(drain(&mailbox), gap, "at once");
     world.nodes[1].handle_cluster(&broken, world.now);
-    assert_eq!(later(&mut world), (vec![], vec![]), "once");
+    assert_eq!(later(&mut world), [], "once");
     world.cut(0, 1);
-    world.link_with_version(WITHOUT_RESUMPTION, 0, 1);
+    world.link(0, 1);
     assert_eq!(
         later(&mut world),
-        (vec![], vec![]),
-        "the publisher does not know of the subscriber yet"
+        [],
+        "the publisher has not confirmed the subscription yet"
     );
     world.settle();
-    assert_eq!(later(&mut world), gap(), "what was published meanwhile");
+    assert_eq!(later(&mut world), gap, "what was published meanwhile");
     world.nodes[1].handle_cluster(&left, world.now);
-    assert_eq!(
-        later(&mut world),
-        (vec![], vec![]),
-        "a node that leaves sends all it had"
-    );
+    assert_eq!(later(&mut world), [], "a node that leaves sends all it had");
 }
 
 #[test]
