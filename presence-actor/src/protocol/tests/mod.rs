@@ -7,7 +7,6 @@ mod data;
 mod many_players;
 mod notices;
 mod persistence;
-mod regressions;
 mod replication;
 mod sessions;
 mod topics;

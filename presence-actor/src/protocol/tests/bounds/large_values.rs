@@ -6,6 +6,7 @@ use crate::format::atomic::AtomicCommand;
 use crate::format::dot::Owner;
 use crate::format::wire::{self, Frame};
 use crate::protocol::atomic::CallStart;
+use crate::protocol::tests::replication::snapshots::{run_until_snapshot_starts, without_logs};
 use crate::protocol::tests::world::{World, member};
 use crate::types::error::Error;
 use crate::types::limits::{Limits, MAX_REASSEMBLED_BYTES, PART_BYTES};
@@ -116,4 +117,49 @@ fn large_writes_between_two_gossip_rounds_keep_the_log_within_twice_its_limit() 
     }
     world.settle();
     world.assert_converged();
+}
+
+/// Fields with long names: the removal lists each twice.
+#[test]
+fn no_operation_outgrows_a_frame() {
+    let mut world = World::new(2);
+    let now = world.now;
+    for n in 0..2_000_u32 {
+        let field = [n.to_le_bytes().as_slice(), &[b'f'; 4_000]].concat();
+        world.nodes[0]
+            .replica
+            .hincrby(Owner::SHARED, b"h", &field, 1, now)
+            .unwrap();
+    }
+    world.flush();
+    world.del(1, "h");
+    let to = world.origin(0);
+    while let Some(frame) = world.nodes[1].poll_stream(to) {
+        assert!(frame.len() < 4 << 20, "a frame of {} bytes", frame.len());
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_snapshot_chunk_fits_a_frame() {
+    let mut world = without_logs(5);
+    (0..5).for_each(|node| world.isolate(node));
+    let (big, now) = (vec![b'v'; 1 << 20], world.now);
+    for node in 0..5 {
+        world.nodes[node]
+            .replica
+            .set(Owner::SHARED, b"k", &big, None, now)
+            .unwrap();
+    }
+    for a in 0..5 {
+        (0..a).for_each(|b| world.link(a, b));
+    }
+    world.settle();
+    let joiner = world.add(member(5, 1), Limits::default());
+    (1..5).for_each(|node| world.cut(node, joiner));
+    run_until_snapshot_starts(&mut world, joiner);
+    let to = world.origin(joiner);
+    while let Some(frame) = world.nodes[0].poll_bulk(to) {
+        assert!(frame.len() < 4 << 20, "a chunk of {} bytes", frame.len());
+    }
 }

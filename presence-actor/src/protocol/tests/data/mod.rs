@@ -4,6 +4,7 @@ mod command_pairs;
 mod commands;
 mod conflicts;
 mod expired_keys;
+mod expiry;
 mod inspect;
 mod oracle;
 mod overwrite;

@@ -3,16 +3,22 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use headcount_cluster::primitives::codec;
 use headcount_cluster::{GoneReason, Hlc, Origin, WallMs};
 use proptest::prelude::*;
 
+use super::snapshots::without_logs;
 use crate::collections::blob::Blob;
+use crate::collections::borrowed_bytes::Raw;
 use crate::format::atomic::{AtomicCommand, AtomicReply, Dot};
 use crate::format::dot::Owner;
 use crate::format::element::{ElementKey, End};
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::format::wire;
-use crate::format::wire::{EntryDigest, EntrySlot, Frame, KeyDigests, KnownVersions};
+use crate::format::wire::{
+    EntryDigest, EntrySlot, Frame, KeyDigests, KnownVersions, SnapshotPart, WireContent,
+    WireExpiry, WireTag,
+};
 use crate::protocol::State;
 use crate::protocol::replication::snapshot_load::SnapshotLoader;
 use crate::protocol::tests::world::{World, member};
@@ -562,4 +568,141 @@ fn a_fast_clock_on_a_peer_does_not_expire_keys_early() {
         world.advance(2_000);
         assert_eq!(world.get(1, "w"), None);
     }
+}
+
+#[test]
+fn a_vector_with_the_maximum_sequence_number_does_not_panic() {
+    let hello = |origin: Origin| {
+        let known = KnownVersions {
+            vector: vec![(origin, u64::MAX)],
+            ..KnownVersions::default()
+        };
+        Frame::Hello {
+            known,
+            ready: true,
+            gone: vec![],
+            up: vec![],
+            absent: vec![],
+        }
+    };
+    for frame in [
+        hello(Origin(7)),
+        Frame::Pull {
+            number: 1,
+            vector: vec![(member(0, 1).origin(), u64::MAX)],
+        },
+        hello(member(0, 1).origin()),
+    ] {
+        let mut world = World::new(2);
+        world.set(0, "k", "v");
+        let (from, now) = (world.origin(1), world.now);
+        let _ = world.nodes[0].handle_frame(from, &wire::encode(&frame).into(), now);
+        world.gossip(0);
+    }
+}
+
+#[test]
+fn unknown_gone_origins_are_neither_stored_nor_relayed() {
+    let mut world = World::new(2);
+    let (from, now) = (world.origin(1), world.now);
+    let gone = (1_000..51_000).map(|origin| (Origin(origin), 0)).collect();
+    world.nodes[0]
+        .handle_frame(
+            from,
+            &wire::encode(&Frame::Gone {
+                gone,
+                reason: GoneReason::Left,
+            })
+            .into(),
+            now,
+        )
+        .unwrap();
+    let queued = world.nodes[0]
+        .peers
+        .values()
+        .map(|peer| peer.outbox().len())
+        .max()
+        .unwrap();
+    assert!(queued < 10, "{queued} frames go out for one that came in");
+    assert!(world.nodes[0].origins.len() < 10);
+}
+
+/// The second element replaces the first, so the first must be removed from the indexes.
+#[test]
+fn a_duplicate_element_in_a_snapshot_does_not_corrupt_the_indexes() {
+    for (first, second) in [
+        (Owner::SHARED, Owner::SHARED),
+        (Owner::SHARED, Owner::NODE),
+        (Owner::NODE, Owner::SHARED),
+    ] {
+        let mut world = without_logs(2);
+        let (from, now) = (world.origin(0), world.now);
+        world.nodes[1].request_snapshot(from);
+        let id = world.nodes[1].snapshot_loader.last_id();
+        let name = ElementKey {
+            position: 1,
+            stamp: Hlc::default(),
+            origin: from,
+            seq: 9,
+            index: 0,
+        };
+        let long = [7_u8; 1000];
+        let parts = [
+            SnapshotPart::Key(Raw(b"l")),
+            SnapshotPart::Element(name, first, Raw(b"short")),
+            SnapshotPart::Element(name, second, Raw(&long)),
+        ];
+        let last = Some(KnownVersions {
+            vector: vec![(from, 9)],
+            ..KnownVersions::default()
+        });
+        let mut frame = wire::encode(&Frame::Snapshot { id, parts: 3, last });
+        for part in &parts {
+            codec::append(part, &mut frame);
+        }
+        world.nodes[1]
+            .handle_frame(from, &frame.into(), now)
+            .unwrap();
+        world.nodes[1].check_invariants();
+        while world.nodes[1].work(now) {}
+        assert_eq!(world.nodes[1].stats().rows, 1);
+        world.nodes[1].check_invariants();
+    }
+}
+
+/// No operation of this node covers such an entry, so its removal would be written in an endless
+/// loop.
+#[test]
+fn a_snapshot_entry_falsely_attributed_to_this_node_is_ignored() {
+    let mut world = without_logs(2);
+    let (me, from, now) = (world.origin(1), world.origin(0), world.now);
+    world.nodes[1].request_snapshot(from);
+    let id = world.nodes[1].snapshot_loader.last_id();
+    let tag = WireTag {
+        origin: me,
+        owner: Owner::SHARED,
+        seq: 1 << 40,
+        stamp: Hlc::default(),
+    };
+    let content = WireContent::Value {
+        value: Raw(b"v"),
+        expiry: WireExpiry::At(WallMs(1)),
+    };
+    let last = Some(KnownVersions {
+        vector: vec![(from, 1)],
+        ..KnownVersions::default()
+    });
+    let mut frame = wire::encode(&Frame::Snapshot { id, parts: 2, last });
+    for part in [
+        SnapshotPart::Key(Raw(b"k")),
+        SnapshotPart::String(tag, content),
+    ] {
+        codec::append(&part, &mut frame);
+    }
+    world.nodes[1]
+        .handle_frame(from, &frame.into(), now)
+        .unwrap();
+    let slices = (0..100).take_while(|_| world.nodes[1].work(now)).count();
+    assert!(slices < 100, "the work terminates");
+    assert_eq!(world.nodes[1].stats().rows, 0);
 }

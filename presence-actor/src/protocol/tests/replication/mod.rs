@@ -1,6 +1,7 @@
 //! Replication between nodes, from startup to garbage collection.
 
 pub(super) mod catching_up;
+mod clock_jumps;
 mod cluster_size;
 mod comparison;
 mod confirmations;
@@ -10,8 +11,11 @@ mod forgetting;
 mod lost_nodes;
 mod malformed_frames;
 mod overdue_peers;
+mod reincarnation;
 mod slices;
 pub(super) mod slow_network;
 pub(super) mod small_batches;
+pub(super) mod snapshots;
+mod startup;
 pub(super) mod thin_network;
 mod tools;

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::task::{Context, Poll, Waker};
 
+use super::small_batches::SMALL;
+use super::snapshots::without_logs;
 use crate::format::dot::Owner;
 use crate::format::element::End;
 use crate::format::subscription_kind::SubscriptionKind;
@@ -15,17 +17,6 @@ use crate::replica::store::scan::ScanCursor;
 use crate::types::limits::{Limits, SLICE_ENTRIES};
 
 const MANY_ENTRIES: usize = 10 * SLICE_ENTRIES;
-
-/// Nodes without operation logs, so that every joiner needs a snapshot.
-fn without_logs(count: usize) -> World {
-    World::with_limits(
-        count,
-        &Limits {
-            oplog_bytes: 0,
-            ..Limits::default()
-        },
-    )
-}
 
 /// Exchanges frames between two nodes until none is in flight, without running background work.
 fn exchange(world: &mut World, a: usize, b: usize) {
@@ -222,4 +213,64 @@ fn an_incremental_walk_visits_the_same_pieces_as_a_full_walk() {
         .filter(|item| item.contains("String("))
         .count();
     assert_eq!(entries, 3, "all three values of one string");
+}
+
+#[test]
+#[ignore = "slow"]
+fn entries_of_many_sessions_are_dropped_in_slices() {
+    let mut world = World::new(2);
+    for n in 0..50_000 {
+        world.sadd_as(Owner::session(n), 0, "lobby", &n.to_string());
+    }
+    world.flush();
+    world.mark_down(0);
+    world.mark_gone_at(1, 0);
+    let now = world.now;
+    let before = world.nodes[1].stats().rows;
+    assert!(world.nodes[1].work(now), "there is more to do");
+    let dropped = before - world.nodes[1].stats().rows;
+    assert!(
+        (1..=SLICE_ENTRIES).contains(&dropped),
+        "{dropped} entries in a slice"
+    );
+    while world.nodes[1].work(now) {}
+    assert_eq!(world.nodes[1].stats().rows, 0);
+}
+
+/// Each list element counts as an entry, so that a long list is not dropped in one slice.
+#[test]
+fn an_owned_list_is_dropped_in_slices() {
+    let mut world = World::with_batch_sizes(2, &Limits::default(), SMALL);
+    let now = world.now;
+    for n in 0..30_u8 {
+        let owner = if n % 2 == 0 {
+            Owner::NODE
+        } else {
+            Owner::SHARED
+        };
+        world.nodes[0]
+            .replica
+            .push(owner, End::Right, b"l", &[&[n]], now)
+            .unwrap();
+    }
+    world.flush();
+    world.mark_gone_at(1, 0);
+    let mut entry_counts = vec![world.nodes[1].stats().rows];
+    let mut more = true;
+    while more {
+        more = world.nodes[1].work(now);
+        entry_counts.push(world.nodes[1].stats().rows);
+        world.nodes[1].check_invariants();
+    }
+    assert!(
+        entry_counts
+            .windows(2)
+            .all(|pair| pair[0] - pair[1] <= SMALL.slice_entries),
+        "{entry_counts:?}"
+    );
+    assert_eq!(
+        world.nodes[1].llen(b"l", now),
+        Ok(15),
+        "shared elements remain"
+    );
 }

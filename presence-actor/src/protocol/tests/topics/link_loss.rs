@@ -117,3 +117,17 @@ fn remote_subscribers_learn_how_many_messages_were_dropped() {
     );
     assert_eq!(drain(&all), []);
 }
+
+/// Gossip reports the peer Down and Up again while the TCP link stays connected.
+#[test]
+fn interest_survives_a_suspicion() {
+    let mut world = World::new(2);
+    let _mailbox = world.subscribe(1, "t");
+    world.settle();
+    assert_eq!(world.nodes[0].publish(b"t", b"1").unwrap(), 1);
+    let (peer, now) = (world.members[1].clone(), world.now);
+    world.nodes[0].handle_member_down(&peer, now);
+    world.nodes[0].handle_member_up(&peer, now);
+    world.settle();
+    assert_eq!(world.nodes[0].publish(b"t", b"2").unwrap(), 1);
+}
