@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -13,7 +12,7 @@ use proptest::test_runner::Config;
 
 use crate::api::handle::HasHandle as _;
 use crate::api::local::LocalPresence;
-use crate::api::track::{PresenceDiffs, Tracking};
+use crate::api::track::Tracking;
 use crate::format::dot::Owner;
 use crate::protocol::State;
 use crate::protocol::tests::world::World;
@@ -293,33 +292,20 @@ proptest! {
     }
 }
 
-const DELAY: Duration = Duration::from_secs(5);
-
-async fn delayed(presence: &LocalPresence) -> PresenceDiffs {
-    presence
-        .watch_presences("room")
-        .await
-        .unwrap()
-        .delay_leaves(DELAY)
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_leave_is_reported_after_the_delay_or_when_the_node_stops() {
+#[tokio::test]
+async fn a_leave_is_reported_even_if_the_node_stops_before_it_is_read() {
     let presence = LocalPresence::new();
-    let mut room = delayed(&presence).await;
+    let mut room = presence.watch_presences("room").await.unwrap();
     assert!(room.recv().await.unwrap().is_snapshot());
     for key in ["alice", "bob"] {
         let seat = presence.track("room", key, "").await.unwrap();
         let joins = room.recv().await.unwrap().joins;
         drop(seat);
-        let left_at = tokio::time::Instant::now();
-        assert!(room.try_recv().is_err());
         if key == "bob" {
             presence.handle().shared().write(|state, _| state.close());
         }
         let diff = room.recv().await.unwrap();
         assert_eq!((diff.gone, diff.leaves), (vec![key.into()], joins));
-        assert_eq!(left_at.elapsed() >= DELAY, key == "alice");
     }
     assert_eq!(room.recv().await, None);
 }
@@ -345,29 +331,24 @@ fn apply_diff(shown: &mut Presences, diff: Diff) {
 }
 
 proptest! {
-    /// Each step takes a second, and starts or ends a session.
+    /// Each step starts or ends a session.
     #[test]
-    fn a_player_is_shown_until_the_delay_has_passed(steps in prop::collection::vec((0..3_u8, 0..3_usize), 1..80)) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    fn applying_diffs_gives_the_list(steps in prop::collection::vec((0..3_u8, 0..3_usize), 1..80)) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         runtime.unwrap().block_on(async {
             let presence = LocalPresence::new();
-            let (mut room, mut shown) = (delayed(&presence).await, Presences::new());
-            let (mut sessions, mut last_present) = (Vec::new(), BTreeMap::new());
-            for (second, (action, number)) in steps.into_iter().enumerate() {
+            let (mut room, mut shown) = (presence.watch_presences("room").await.unwrap(), Presences::new());
+            let mut sessions = Vec::new();
+            for (step, (action, number)) in steps.into_iter().enumerate() {
                 match action {
-                    0 => sessions.push(presence.track("room", number, second).await.unwrap()),
+                    0 => sessions.push(presence.track("room", number, step).await.unwrap()),
                     _ if number < sessions.len() => drop(sessions.remove(number)),
                     _ => {}
                 }
                 while let Some(diff) = room.recv().now_or_never() {
                     apply_diff(&mut shown, diff.unwrap());
                 }
-                let list = presence.presences("room").await.unwrap();
-                assert!(list.iter().all(|(key, sessions)| shown[key] == *sessions));
-                last_present.extend(list.into_keys().map(|key| (key, second)));
-                last_present.retain(|_, at| second - *at <= DELAY.as_secs() as usize);
-                assert!(shown.keys().eq(last_present.keys()));
-                tokio::time::advance(Duration::from_secs(1)).await;
+                assert_eq!(shown, presence.presences("room").await.unwrap());
             }
         });
     }
