@@ -148,7 +148,7 @@ test("a friend follows an exclusive login to another node without seeing the pla
     ["ann"],
   );
   following.end();
-  await assert.rejects(here.track("x".repeat(5000), null), /max_key_bytes/);
+  await assert.rejects(here.track("x".repeat(20 << 20), null), { code: "ERR", message: /max_\w+_bytes/ });
 });
 
 test("ended resolves when the node leaves or is killed", async () => {
