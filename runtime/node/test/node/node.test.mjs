@@ -185,6 +185,20 @@ test("presence queries count, page and look up players, and a stream follows the
   counting.end();
 });
 
+test("values and messages keep a byte-order mark, and invalid UTF-8 in them is replaced", async () => {
+  const long = "é".repeat(500);
+  const bytes = Buffer.concat([Buffer.from(`\ufeff${long}`), Buffer.from([0xff, 0x41, 0xe2, 0x98])]);
+  const [expected, received] = [`\ufeff${long}\ufffdA\ufffd`, []];
+  await a.presence.set("invalid text", bytes);
+  await a.presence.sadd("invalid members", bytes);
+  const subscription = await a.presence.subscribe("invalid text", (message) => received.push(message));
+  await a.presence.publish("invalid text", bytes);
+  assert.equal(await a.presence.get("invalid text"), expected);
+  assert.deepEqual(await a.presence.smembers("invalid members"), [expected]);
+  await until(() => received, [expected]);
+  subscription.end();
+});
+
 test("nodes send requests to each other", async () => {
   const ends = [];
   for (const node of [a, b]) ends.push(await node.serve("size", (value, from) => ({ from, length: value.length })));
