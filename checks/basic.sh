@@ -67,5 +67,5 @@ list_features() {
 not_in_basic_checks() {
     has redis-server || echo "The cases that need redis-server were ignored, because it is not installed."
     echo "./test --full adds formatting, lints and doctests, the Redis backend and the Redis port, the CLI, hosted matches,"
-    echo "random simulations, the npm package, the other examples, and the programs and data of earlier releases."
+    echo "random simulations, the npm package, the other examples, and the frozen programs and stored data."
 }

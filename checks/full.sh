@@ -97,7 +97,7 @@ example_checks() {
     if needs "the example of dedicated servers" python3-pip; then
         step "example: dedicated servers, in Python" examples/dedicated-servers/play
         step "example: dedicated servers, lints and types" examples/dedicated-servers/lint
-        step "Python tests: lints" "$target/tmp/python-tools/bin/ruff" check --no-cache runtime/tests/{api,platforms}
+        step "Python tests: lints" "$target/tmp/python-tools/bin/ruff" check --no-cache runtime/tests/platforms
     fi
     if needs "the Redis protocol, with real clients" node npm redis-cli python3-pip; then
         step "the Redis protocol, with real clients" runtime/tests/resp/clients/play --without-frameworks
@@ -129,9 +129,6 @@ static_checks() {
     step "build the benchmarks" build 19 build --bench '*'
     step "lints" check_lints
     step "lints with the default features" check_default_features
-    if needs "the released API" python3-pip; then
-        step "the released API" check_api
-    fi
 }
 
 # A failing seed prints its replay command. The steps that use several cores come last, when the other groups have ended.

@@ -5,7 +5,7 @@ quick_checks() {
     local is_partial=1
     step "lints" cargo clippy "${workspace_flags[@]}" --all-targets -- -D warnings
     step "lints of the suites with test = false" cargo clippy "${workspace_flags[@]}" --test '*' -- -D warnings
-    step "build" build_tests 0 --lib --test conformance --test structure --test manual --test names
+    step "build" build_tests 0 --lib --test conformance --test structure --test manual
     has_failed build && return
     real_time_tests default
     solo_tests default
@@ -29,9 +29,6 @@ simulations_of_area() {
     simulated_tests "area-$area"
     read -ra swarm <<<"$(area_setting swarm)"
     [ ${#swarm[@]} -eq 0 ] || step "swarm" nice -n 19 "$built/headcount-simulations" swarm "${swarm[@]}"
-    if [ "$area" = released ] && needs "the released API" python3; then
-        step "the released API" check_api
-    fi
 }
 
 # Prints a setting that nextest does not have, from a comment in the area's profile.

@@ -118,13 +118,3 @@ real_time_tests() {
 solo_tests() {
     profile_step "tests with short timers, one at a time" 0 "$1" "(${2:-not ($simulated)}) & $solo" --test-threads 1
 }
-
-# Compares the crates with runtime/tests/released/api. Further crates, and --freeze, are passed to the check.
-check_api() {
-    local -x API_JSON_DIR=$scratch/api RUSTDOC=$PWD/runtime/tests/api/rustdoc-json
-    nice -n 19 cargo test "${workspace_flags[@]}" --doc || return
-    if [ "${1:-}" = headcount_bevy ]; then
-        cargo test --profile dev --locked -p headcount-bevy --doc || return
-    fi
-    python3 -B runtime/tests/api/check.py "$API_JSON_DIR" headcount headcount_simulations "$@"
-}

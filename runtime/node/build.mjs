@@ -65,10 +65,9 @@ function stageSources() {
   const parent = path.dirname(staging);
   remove(parent, fs.readdirSync(parent).filter((name) => name.endsWith(".tgz")));
   copy(source, sources, staging);
-  // The frozen programs of earlier releases run with the package's own tests.
-  for (const release of ["fourth", "fifth", "sixth", "seventh", "eighth", "ninth"]) {
-    fs.cpSync(path.join(root, "runtime/tests/released", release, "npm"), path.join(staging, `test/released-${release}`), { recursive: true });
-  }
+  // The frozen programs and the readers of stored data run with the package's own tests.
+  fs.cpSync(path.join(root, "runtime/tests/released/npm"), path.join(staging, "test/released"), { recursive: true });
+  copy(root, ["runtime/tests/stored"], path.join(staging, "test"));
   copy(root, ["LICENSE-APACHE", "LICENSE-MIT"], staging);
   const { scripts, devDependencies, overrides } = JSON.parse(fs.readFileSync(path.join(source, "package.json"), "utf8"));
   fs.writeFileSync(path.join(staging, "package.json"), JSON.stringify({ ...manifest, scripts, devDependencies, overrides }, null, 2));

@@ -271,6 +271,6 @@ fn text_stays_text_in_the_transcript_and_the_report() {
 
 #[test]
 fn the_script_of_release_0_1_8_still_passes() {
-    let script = include_str!("../../runtime/tests/released/ninth/script.txt");
+    let script = include_str!("../../runtime/tests/released/script.txt");
     assert_ends(script, 0, &[]);
 }

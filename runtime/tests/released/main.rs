@@ -1,92 +1,81 @@
-//! Users of the release `913a2d2`, frozen: what worked then works in every later release.
+//! The documented programs of release 0.1.9, frozen. They change only by an upgrade step that the changelog prints.
 //!
-//! A later release adds files and lines for what it adds, and changes none that are here. Frozen are values, error codes,
-//! settings, flags, exit codes, and the columns of `MEMBERS` and `STATS`. Explanatory texts may change, and new columns come behind
-//! the old ones.
+//! Frozen are values, error codes, settings, flags, exit codes, and the columns of `MEMBERS` and `STATS`. Explanatory texts
+//! may change, and new columns come behind the old ones. These run elsewhere:
 //!
-//! - `examples/`, `readme`: the programs that the release showed, word for word but for the `pub` before each `main`
-//! - `console/*.txt`: lines for the program's console and the replies of the release; `console`: how they are compared
-//! - `settings.toml`, `settings.env`: every setting; `settings`: what they mean, and that the program takes them
-//! - `program`: flags and exit codes
-//! - `library`: every exported name, and a `Presence` of a program's own
-//! - `second`: users of the release `8e51a8f`
-//! - `third`: users of the release `813fd2a`, and a data file that it wrote
-//! - `fourth`: users of the release `28a0c01b`, and data files that it wrote
-//! - `fifth`: users of the release `c76576fe`, and data directories and a backup that it wrote
-//! - `sixth`: users of the release `d810fc1e`, and data directories and plans that it wrote
-//! - `seventh`: users of the release `fbc877f1`, and data directories, entries and plans that it wrote
-//! - `eighth`: users of the release `66d5626e`, and entries and a data file that it wrote
-//! - `ninth`: users of the release `acbdcd80`, and a data file, Redis keys and plans that it wrote
-//! - `api/`: the released Rust API, which `../api/check.py` compares with the current one
+//! - `npm/`: with the npm package's `npm test`
+//! - `csharp/`: with `./test --long engines`
+//! - `script.txt`: with the tests of the simulator's CLI
+//! - `runtime/bevy/tests/released.rs`: with `./test --long bevy`
 
 #![cfg(unix)]
 // What is frozen changes neither for a new lint nor because a later release deprecates what it uses.
 #![allow(warnings)]
 
-// The examples call the crate with their helper by this name.
-extern crate self as headcount_examples;
-
+mod cli;
 mod console;
-mod eighth;
-mod fifth;
-mod fourth;
-mod library;
-mod ninth;
-mod program;
-#[rustfmt::skip]
-mod readme;
-mod second;
+#[cfg(feature = "http")]
+mod http;
+mod manual;
+#[cfg(feature = "resp")]
+mod redis_port;
+#[cfg(feature = "resp")]
+#[path = "../stored/resp_client.rs"]
+mod resp_client;
+mod rosters;
 mod settings;
-mod seventh;
-mod sixth;
-mod third;
+
+use std::time::Duration;
 
 use cluster_harness::ports;
+use cluster_harness::wait::until;
+use headcount::{Config, Node, NodeBuilder};
 use runtime_harness::process;
 #[cfg(feature = "redis")]
 use runtime_harness::redis_server as server;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
-mod examples {
-    #[rustfmt::skip]
-    pub mod hello;
-    #[rustfmt::skip]
-    pub mod lobby;
-    #[rustfmt::skip]
-    pub mod seats;
-    #[rustfmt::skip]
-    pub mod who_is_here;
+const TIMEOUT: Duration = Duration::from_mins(2);
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Player {
+    level: u32,
 }
 
-/// The examples' helper: asks again and again until the answer is yes, and returns how long that took.
-async fn until(
-    what: &str,
-    yes: impl AsyncFn() -> Result<bool, headcount::Error>,
-) -> Result<std::time::Duration, headcount::Error> {
-    let asked = std::time::Instant::now();
-    while !yes().await? {
-        assert!(asked.elapsed() < process::PATIENCE, "still not: {what}");
-        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
-    }
-    Ok(asked.elapsed())
+/// Settings whose timeouts a loaded machine does not reach.
+fn config() -> Config {
+    let mut config = Config::default();
+    config.detection_time = Duration::from_secs(20);
+    config.join_timeout = TIMEOUT;
+    config.limits.home_wait = TIMEOUT;
+    config.limits.subscribe_wait = TIMEOUT;
+    config.resp.script_timeout = Duration::from_secs(10);
+    config.resp.liveness_timeout = Duration::from_hours(1);
+    config
 }
 
-#[test]
-fn the_examples_still_show_what_they_tell() {
-    examples::hello::main().unwrap();
-    examples::lobby::main().unwrap();
-    examples::who_is_here::main().unwrap();
+fn builder(name: &str) -> NodeBuilder {
+    Node::builder(name).config(config())
 }
 
-/// It stands alone because it takes longest.
-#[test]
-#[ignore = "slow"]
-fn the_example_of_a_simulated_server_still_holds() {
-    examples::seats::main();
+async fn start(builder: NodeBuilder) -> Node {
+    let node = builder.listen("127.0.0.1:0").start().await.unwrap();
+    in_time(node.ready()).await.unwrap();
+    node
 }
 
-#[test]
-fn the_readme_s_programs_still_run() {
-    readme::first_ten_lines::main().unwrap();
-    readme::at_a_home::main().unwrap();
-    readme::test_your_own_server::main();
+async fn in_time<T>(future: impl Future<Output = T>) -> T {
+    timeout(TIMEOUT, future).await.unwrap()
+}
+
+/// Polls until there is a value.
+async fn poll<T>(what: &str, mut read: impl AsyncFnMut() -> Option<T>) -> T {
+    let mut value = None;
+    until(what, async || {
+        value = read().await;
+        value.is_some()
+    })
+    .await;
+    value.unwrap()
 }

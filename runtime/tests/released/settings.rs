@@ -12,7 +12,8 @@ const ENVIRONMENT: &str = include_str!("settings.env");
 
 /// What both say.
 fn meant() -> Config {
-    let mut config = Config::default();
+    // The manual has this limit only as a setting, not as a field.
+    let mut config = Layers::new().text("settings.toml", "limits.max_atomic_calls = 20_000").unwrap().finish().unwrap();
     config.name = Some("game-1".to_owned());
     config.cluster = "arena".to_owned();
     config.listen = "0.0.0.0:7946".to_owned();
@@ -46,7 +47,6 @@ fn meant() -> Config {
     config.limits.oplog_bytes = 128 << 20;
     config.limits.snapshot_bytes = 2 << 30;
     config.limits.max_clock_skew = Duration::from_secs(120);
-    config.limits.max_homed_calls = 20_000;
     config.limits.max_blocked_pops = 30_000;
     config.limits.home_wait = Duration::from_secs(90);
     config.limits.subscribe_wait = Duration::from_millis(500);
@@ -88,5 +88,69 @@ fn the_program_starts_with_the_file_and_with_the_variables() {
         let mut node = Node::spawn(plan, command);
         assert_eq!(node.ready(), ready);
         assert!(node.ask("STATS").contains(&"memory_limit:1073741824".to_owned()));
+    }
+}
+
+#[test]
+fn the_variables_of_a_kubernetes_service_are_ignored() {
+    let read = |variables: &[(&str, &str)]| {
+        let variables = variables
+            .iter()
+            .map(|(name, value)| (name.into(), value.into()));
+        Layers::new()
+            .environment(variables)
+            .unwrap()
+            .finish()
+            .unwrap()
+    };
+    let variables = [
+        ("HEADCOUNT_NAME", "a"),
+        ("HEADCOUNT_SERVICE_HOST", "127.0.0.1"),
+        ("HEADCOUNT_SERVICE_PORT", "7946"),
+        ("HEADCOUNT_PORT_7946_TCP_PROTO", "tcp"),
+        ("HEADCOUNT_REDIS_PORT", "tcp://127.0.0.1:6379"),
+    ];
+    assert_eq!(read(&variables), read(&variables[..1]));
+}
+
+#[cfg(feature = "resp")]
+mod redis_port {
+    use headcount::config::RespMode;
+
+    use super::{Config, Duration, Layers};
+
+    const FILE: &str = r#"
+    client_grace = "7s"
+
+    [resp]
+    mode = "primary"
+    script_timeout = "250ms"
+    liveness_timeout = "1m"
+    max_owned_entries = 500
+    max_presence_subscriptions = 20
+    "#;
+
+    const VARIABLES: [(&str, &str); 6] = [
+        ("HEADCOUNT_CLIENT_GRACE", "7s"),
+        ("HEADCOUNT_RESP_MODE", "primary"),
+        ("HEADCOUNT_RESP_SCRIPT_TIMEOUT", "250ms"),
+        ("HEADCOUNT_RESP_LIVENESS_TIMEOUT", "1m"),
+        ("HEADCOUNT_RESP_MAX_OWNED_ENTRIES", "500"),
+        ("HEADCOUNT_RESP_MAX_PRESENCE_SUBSCRIPTIONS", "20"),
+    ];
+
+    #[test]
+    fn a_file_and_variables_mean_what_they_meant() {
+        let mut meant = Config::default();
+        assert_eq!(meant.resp.mode, RespMode::Local);
+        meant.client_grace = Duration::from_secs(7);
+        meant.resp.mode = RespMode::Primary;
+        meant.resp.script_timeout = Duration::from_millis(250);
+        meant.resp.liveness_timeout = Duration::from_secs(60);
+        meant.resp.max_owned_entries = 500;
+        meant.resp.max_presence_subscriptions = 20;
+        let variables = VARIABLES.map(|(name, value)| (name.into(), value.into()));
+        assert_eq!(Layers::new().environment(variables).unwrap().finish(), Ok(meant.clone()));
+        assert_eq!(Layers::new().text("settings.toml", FILE).unwrap().finish(), Ok(meant));
     }
 }

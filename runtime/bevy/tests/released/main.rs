@@ -1,3 +1,0 @@
-//! Frozen apps of earlier releases.
-
-mod fifth;
