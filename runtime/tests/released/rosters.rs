@@ -126,17 +126,17 @@ async fn watch_a_roster(node: &AnyNode) {
 }
 
 async fn follow_friends(node: &AnyNode) {
-    let online = node.roster::<()>("online");
+    let online = node.roster::<()>("online").reconnect_window(TEN_MINUTES);
     let ann = online.track("ann", &()).await.unwrap();
     let _bob = online.track("bob", &()).await.unwrap();
-    let mut friends = online.follow(["ann"]).await.unwrap().delay_leaves(TEN_MINUTES);
+    let mut friends = online.follow(["ann"]).await.unwrap();
     assert_eq!(friends.recv().await.unwrap().arrived, ["ann"]);
     friends.add("bob").unwrap();
     assert_eq!(friends.recv().await.unwrap().arrived, ["bob"]);
     friends.remove("bob");
     assert_eq!(friends.recv().await.unwrap().gone, ["bob"]);
 
-    ann.end().await.unwrap();
+    drop(ann);
     let _reloaded = online.track("ann", &()).await.unwrap();
     let update = friends.recv().await.unwrap();
     assert_eq!(
@@ -167,7 +167,7 @@ async fn chat(node: &AnyNode) {
 }
 
 async fn reload_a_page(node: &AnyNode) -> Result<(), Error> {
-    let table = node.roster::<Player>("room:poker").linger(TEN_MINUTES);
+    let table = node.roster::<Player>("room:poker").reconnect_window(TEN_MINUTES);
     let [novice, expert] = [1, 9].map(|level| Player { level });
     let seat = table.try_track("ann", &novice, 1).await?.unwrap();
     let mut friends = table.follow(["ann"]).await?;

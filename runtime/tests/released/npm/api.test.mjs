@@ -112,13 +112,16 @@ test("a subscriber resumes a history, and receives a gap", async (t) => {
 });
 
 test("an account has one session, and friends see its status", async (t) => {
-  const node = await start(t);
-  const alice = await node.players.login("alice", "in the lobby");
+  const online = (await start(t)).roster("online", { exclusive: true });
+  const alice = await online.track("alice", "in the lobby");
   const statuses = new Map();
-  const friends = await node.players.follow(["alice"], (account, status) => statuses.set(account, status));
-  alice.setStatus("in a match");
+  const friends = await online.follow(["alice"], ({ players, gone }) => {
+    for (const [account, sessions] of Object.entries(players)) statuses.set(account, sessions[0].meta);
+    for (const account of gone) statuses.set(account, null);
+  });
+  await alice.update("in a match");
   await until(() => statuses.get("alice") === "in a match");
-  const phone = await node.players.login("alice", "on her phone");
+  const phone = await online.track("alice", "on her phone");
   assert.equal(await alice.ended, "replaced");
   phone.end();
   await until(() => statuses.get("alice") === null);

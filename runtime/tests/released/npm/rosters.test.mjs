@@ -56,19 +56,19 @@ test("a watch reports a session until its signal aborts", async (t) => {
 });
 
 test("a follower reports its players, and hides a reload", async (t) => {
-  const online = (await start(t)).roster("online");
-  const ann = await online.track("ann", null);
+  const online = (await start(t)).roster("online", { reconnectWindow: TEN_MINUTES_MS });
+  const page = new AbortController();
+  await online.track("ann", null, { signal: page.signal });
   await online.track("bob", null);
   const connection = new AbortController();
   const updates = collect();
-  const friends = await online.follow(new Set(["ann"]), updates, { delayLeaves: TEN_MINUTES_MS, signal: connection.signal });
+  const friends = await online.follow(new Set(["ann"]), updates, { signal: connection.signal });
   assert.deepEqual(changes(await updates.next()), [true, ["ann"], [], 1]);
   friends.add("bob");
   assert.deepEqual(changes(await updates.next()), [false, ["bob"], [], 2]);
   friends.remove("bob");
   assert.deepEqual(changes(await updates.next()), [false, [], ["bob"], 1]);
-  ann.end();
-  await until(async () => (await online.count()) === 1);
+  page.abort();
   await online.track("ann", null);
   assert.deepEqual(changes(await updates.next()), [false, [], [], 1]);
   connection.abort();
@@ -98,7 +98,7 @@ test("a channel carries JSON, and reports what it cannot decode", async (t) => {
 });
 
 test("an aborted session keeps its seat until its player returns, and end frees it", async (t) => {
-  const table = (await start(t)).roster("table", { linger: TEN_MINUTES_MS });
+  const table = (await start(t)).roster("table", { reconnectWindow: TEN_MINUTES_MS });
   const connection = new AbortController();
   assert(await table.tryTrack("ann", { level: 7 }, 1, { signal: connection.signal }));
   connection.abort();
