@@ -88,7 +88,7 @@ pub(crate) mod redis {
     pub(crate) async fn restore(name: &str) -> Server {
         let server = Server::start().await;
         for command in super::read_json::<Vec<Vec<String>>>(name) {
-            let command = Vec::from_iter(command.iter().map(String::as_str));
+            let command: Vec<_> = command.iter().map(String::as_str).collect();
             server.other(&command).await;
         }
         server

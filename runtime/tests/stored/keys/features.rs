@@ -65,7 +65,7 @@ async fn the_leaderboards_continue_and_count_no_match_again() {
             .into_iter()
             .map(|it| format!("{} {} {}", it.place, it.player, it.score));
         assert_eq!(
-            Vec::from_iter(standings),
+            standings.collect::<Vec<_>>(),
             [
                 "1 busy 70",
                 "2 summed 3.75",

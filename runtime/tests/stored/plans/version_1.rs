@@ -42,7 +42,7 @@ async fn shop(client: Client) -> ServerResult {
             tracing::info!("bought item {item}");
             reached("a sale");
             with_state(|buyers: &mut Buyers| {
-                buyers.entry(item).or_default().push(client.name().into())
+                buyers.entry(item).or_default().push(client.name().into());
             });
         }
         sleep(Duration::from_secs(1)).await;
