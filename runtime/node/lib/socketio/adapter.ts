@@ -336,10 +336,6 @@ export class HeadcountAdapter extends ClusterAdapter {
           joined: (name, server) => this.#handleArrival(name, server),
           left: (server) => this.#handleDeparture(server),
           stopped: () => this.#departures.close(),
-          foreign: (runId) => {
-            this.#log.run(runId).isForeign = true;
-            this.#log.forgetDeparted(this.#servers.runIds());
-          },
           sockets: () => this.sids,
           listener: (id) => this.#listener(id),
         },
@@ -398,7 +394,7 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   /** Handles a server that is new, or returns after a pause or a partition. */
   #handleArrival(name: string, { runId }: Server): void {
-    if (runId !== undefined) this.#departures.cancel(runId);
+    this.#departures.cancel(runId);
     this.#greet([name]);
     if (!this.#isClosed) this.#reconciliation.start([name]);
   }
@@ -412,10 +408,8 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   #handleDeparture(server: Server): void {
-    if (server.runId !== undefined) {
-      this.#sessions?.packets.leave(server.runId);
-      this.#departures.begin(server.runId, server);
-    }
+    this.#sessions?.packets.leave(server.runId);
+    this.#departures.begin(server);
     this.#log.forgetDeparted(this.#servers.runIds());
     this.#reconciliation.start();
   }
@@ -685,7 +679,7 @@ export class HeadcountAdapter extends ClusterAdapter {
     let encoded: Buffer | undefined;
     tryOrWarn(() => {
       // It gets its position when it is sent.
-      encoded = toBuffer(encodeEnvelope([this.#runId, this.#sequence, message, 1, 0]));
+      encoded = toBuffer(encodeEnvelope([this.#runId, this.#sequence, message, 0]));
       const isVolatile = isPlainBroadcast(message) && message.data.opts.flags.volatile;
       if (this.#startup.isBuffering && !isVolatile) this.#sendBuffer.add(encoded);
     });
@@ -740,13 +734,15 @@ export class HeadcountAdapter extends ClusterAdapter {
         if ("data" in message && "requestId" in message.data) this.#servers.receive(message as Reply);
         return;
       }
-      this.#trackRun(envelope);
+      const sender = this.#servers.others.get(message.uid);
+      // The message may be one of an earlier run with the same id.
+      if (sender?.runId === envelope[0]) sender.isSilent = false;
       // These must not be held behind a gap, or two servers could wait for each other.
       if (message.type === "resend") this.#resend(message);
       else if (message.type === "resent") this.#inbox.receiveResent(message);
       else {
         if (message.type === "greeting") {
-          if (message.data.ended?.includes(envelope[0])) this.#servers.markClosed(envelope[0]);
+          if (message.data.ended.includes(envelope[0])) this.#servers.markClosed(envelope[0]);
           this.#inbox.compare(message, (runId) => this.#departures.isAwaited(runId));
           this.#departures.recordReport(envelope[0], message.data.departed);
         }
@@ -774,20 +770,6 @@ export class HeadcountAdapter extends ClusterAdapter {
     if (this.#departures.hasEnded(runId)) this.#sessions?.packets.leave(runId);
   }
 
-  #trackRun([runId, , { uid: name }]: Envelope): void {
-    const server = this.#servers.others.get(name);
-    // The run of a new server is in its record. This message may be one of its predecessor.
-    if (!server || (!server.isOld && server.runId !== runId)) return;
-    const previous = server.runId;
-    server.runId = runId;
-    server.isSilent = false;
-    if (previous === undefined) this.#departures.cancel(runId);
-    if (previous === undefined || previous === runId) return;
-    // The server crashed and restarted before its failure was detected.
-    this.#greet([name]);
-    this.#handleDeparture({ ...server, runId: previous });
-  }
-
   #receiveBroadcast({ data }: Broadcast, runId: string, sequence: number, bytes: Encoded): void {
     const [packet, opts] = [data.packet as Packet, fromJson(data.opts)];
     checkEvent(packet.data);
@@ -801,7 +783,7 @@ export class HeadcountAdapter extends ClusterAdapter {
       case "greeting":
         // Clients' offsets must not pass packets that can still be resent.
         this.#inbox.whenComplete(() => {
-          this.#departures.confirm(message.data.ended ?? []);
+          this.#departures.confirm(message.data.ended);
           this.#reconciliation.receive(message);
         });
         if (this.#startup.isJoining) this.#greeters.add(message.uid);

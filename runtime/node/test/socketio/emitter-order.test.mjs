@@ -1,4 +1,4 @@
-// The order of an emitter's calls, bursts of calls, and emitters and servers of different versions.
+// The order of an emitter's calls, and bursts of calls.
 //
 // With HEADCOUNT_LONG=1, the burst has 60,000 events.
 import assert from "node:assert/strict";
@@ -7,11 +7,11 @@ import { after, before, describe, test } from "node:test";
 
 import { Emitter } from "headcount/socket.io";
 
-import { native } from "../../dist/native/index.js";
 import { CallQueue } from "../../dist/socketio/emitter/call-queue.js";
-import { decode, encode } from "../../dist/socketio/protocol/codec.js";
-import { startNode, waitForReplication } from "../harness/nodes.mjs";
+import { batchRequestName } from "../../dist/socketio/protocol/names.js";
+import { startNode } from "../harness/nodes.mjs";
 import { TIMEOUT, until } from "../harness/processes.mjs";
+import { nextWarning } from "../harness/warnings.mjs";
 import { client, closeAll, connected } from "./harness/cluster.mjs";
 import { stopAll, waitForPeers, startServer } from "./harness/servers.mjs";
 
@@ -130,20 +130,6 @@ describe("an emitter", () => {
     );
   }
 
-  test("sends events in order to a version 0.1.2 server, which accepts no batches", TIMEOUT, async () => {
-    const received = [];
-    await servers[0].node.serveBytes("headcount:socket.io:emit:/old", (bytes) => {
-      const { event, ...target } = decode(bytes);
-      received.push([target, decode(event)]);
-    });
-    await waitForReplication(servers[0].node);
-    await Promise.all(range(100).map((number) => emitter.of("/old").to("red").emit("number", number)));
-    assert.deepEqual(
-      received,
-      range(100).map((number) => [{ rooms: ["red"], except: [], isVolatile: false }, ["number", number]]),
-    );
-  });
-
   test("sends plain JSON in order if the namespace has no Node.js server", TIMEOUT, async () => {
     const packets = [];
     await (await relay.rooms("/plain")).connect("alice", { packet: (packet) => packets.push(packet) });
@@ -156,7 +142,7 @@ describe("an emitter", () => {
   });
 });
 
-test("a server accepts a version 0.1.2 emitter's request, and rejects malformed batches", TIMEOUT, async () => {
+test("a server rejects malformed batches, and accepts the next", TIMEOUT, async () => {
   const [, socket] = await connectClients();
   for (const batch of [
     null,
@@ -165,22 +151,14 @@ test("a server accepts a version 0.1.2 emitter's request, and rejects malformed 
     { commands: [{ type: "new" }] },
     { commands: [{ type: "emit" }] },
     { commands: [{ type: "disconnect" }] },
+    { commands: [], held: { operation: "join", rooms: [], except: [], args: ["without an age"] } },
   ]) {
-    await assert.rejects(relay.ask("a", "headcount:socket.io:batch:/", batch), { code: "UNKNOWN" });
+    const warned = nextWarning(/malformed emitter request/);
+    await assert.rejects(relay.ask("a", batchRequestName("socket.io", "/"), batch), { code: "UNKNOWN" });
+    await warned;
   }
-  const request = encode({ rooms: [socket.id], except: [], isVolatile: false, event: encode(["old"]) });
-  const handle = await new Promise((resolve) => {
-    const opened = native.openEmitter(
-      "headcount",
-      undefined,
-      [relay.me().address],
-      () => native.takeForEmitter(opened).length > 0 && resolve(opened),
-      1,
-    );
-  });
-  native.askServer(handle, "headcount:socket.io:emit:/", request, 2);
-  await until(() => names(socket).includes("old"));
-  native.closeEmitter(handle);
+  await emitter.to(socket.id).emit("next");
+  await until(() => names(socket).includes("next"));
 });
 
 describe("the call queue", () => {

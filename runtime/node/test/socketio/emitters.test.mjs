@@ -131,7 +131,10 @@ test("malformed messages from other applications do not crash a server", TIMEOUT
   ];
   for (const message of garbage) {
     assert.ok((await presence.publish("headcount:socket.io:/:b", message)) > 0, "the server is subscribed");
-    assert.ok((await presence.publish("headcount:socket.io:emitted:/", message)) > 0, "the servers are subscribed");
+    assert.ok(
+      (await presence.publish('headcount:socket.io:emitted:"socket.io"/', message)) > 0,
+      "the servers are subscribed",
+    );
     await rooms.broadcast(message);
   }
   for (const event of ["disconnect", "connect", "newListener"]) await rooms.broadcast(JSON.stringify([event]));

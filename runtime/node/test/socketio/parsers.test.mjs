@@ -75,12 +75,6 @@ test("the codec preserves dates beside binary data and within the results of toJ
   assert.deepEqual([bytes, wrapped, day, invalid.getTime(), own], [Buffer.from("x"), value, "a day", NaN, odd]);
 });
 
-test("a version 0.1.2 server finds the JSON form where it expects it", () => {
-  const bytes = encodeForClients([value]);
-  const { lengths, value: json } = JSON.parse(bytes.toString("utf8", 5, 5 + bytes.readUInt32BE(1)));
-  assert.deepEqual([bytes[0], lengths, json], [0, [], [asJson]]);
-});
-
 test("the codec ignores a listed value that the message does not contain", () => {
   const nonJson = [["__proto__", "toString"], ["absent", "x"], []].map((path) => [path, "number", "NaN"]);
   const head = Buffer.from(JSON.stringify({ mark: "m", lengths: [], value: {}, nonJson }));

@@ -2,16 +2,13 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 
+import { decode, encode } from "../../dist/socketio/protocol/codec.js";
 import { PacketLog } from "../../dist/socketio/recovery/packet-log.js";
 import { SentOffsets } from "../../dist/socketio/recovery/sent-offsets.js";
-import { NODE_OPTIONS } from "../harness/nodes.mjs";
 import { TIMEOUT, until } from "../harness/processes.mjs";
-import { client, closeAll, dropConnection, news, reconnect } from "./harness/cluster.mjs";
-import { buildRelease, skipWithout } from "./harness/release.mjs";
-import { startServer, startServerOn, stopAll, synchronize } from "./harness/servers.mjs";
+import { client, closeAll, dropConnection, news, range, reconnect } from "./harness/cluster.mjs";
+import { startServer, stopAll, synchronize } from "./harness/servers.mjs";
 
-const COMMIT_0_1_6 = "fbc877f1";
-const skip = process.env.HEADCOUNT_LONG ? skipWithout(COMMIT_0_1_6) : "needs HEADCOUNT_LONG=1";
 const recovery = { connectionStateRecovery: {}, closeDelay: 0 };
 
 afterEach(async () => {
@@ -109,20 +106,20 @@ test("an offset proves nothing once the client's server has passed over packets"
   }
 });
 
-test("a session moves to a server of 0.1.6 and back", { ...TIMEOUT, skip }, async (context) => {
-  const released = buildRelease(COMMIT_0_1_6);
-  context.after(() => released.remove());
+test("a stored session is restored without its optional fields", TIMEOUT, async () => {
   const { server, socket } = await startWithClient();
-  const node = await released.Node.start({ ...NODE_OPTIONS, name: "old", seeds: [server.node.me().address] });
-  context.after(() => node.kill());
-  await node.ready();
-  const old = await startServerOn(node, { ...recovery, create: released.createAdapter });
-  await synchronize(server, old);
-  for (const [index, target] of [old, server].entries()) {
+  const { presence } = server.node;
+  // In the reverse order of their introduction.
+  const optional = ["sent", "application", "received", "stays"];
+  for (let count = 1; count <= optional.length; count++) {
     await dropConnection(socket);
-    target.io.emit("news", index + 1);
-    await reconnect(socket, target);
-    await until(() => !socket.recovered || news(socket).includes(index + 1));
+    const key = `headcount:socket.io:session:/:${socket._pid}`;
+    const session = decode(await presence.raw().get(key));
+    for (const field of optional.slice(0, count)) delete session[field];
+    await presence.set(key, encode(session));
+    server.io.emit("news", count);
+    await reconnect(socket, server);
+    assert.equal(socket.recovered, true);
+    await until(() => news(socket), range(count + 1));
   }
-  assert.deepEqual([socket.recovered, news(socket)], [true, [0, 1, 2]]);
 });

@@ -29,7 +29,7 @@ interface Departure {
   server: Server;
   at: number;
   /** The runs of the servers that remained. */
-  witnesses: Set<string | undefined>;
+  witnesses: Set<string>;
   /** Whether one of them has sent its positions after seeing the run disappear. It may have ended since. */
   hasReport: boolean;
   /** Whether this server had just been paused. */
@@ -79,13 +79,12 @@ export class Departures {
   }
 
   /** Records that a run has disappeared from the list. */
-  begin(runId: string, server: Server): void {
+  begin(server: Server): void {
+    if (server.isClosed) return;
     const wasPaused = hasStalled(PAUSE_MS);
-    // An old server never sends a farewell, and its link reports a gap whenever it closes.
-    if (server.isClosed || (server.isOld && !wasPaused)) return;
     const at = performance.now();
     const hasGap = at - this.#lastGapAt <= CRASH_GAP_MS;
-    this.#pending.set(runId, {
+    this.#pending.set(server.runId, {
       server,
       at,
       witnesses: this.#servers.runIds(),
@@ -115,7 +114,7 @@ export class Departures {
   }
 
   /** Records that another server has sent its positions, and no longer lists the `departed` runs. */
-  recordReport(witness: string, departed: Record<string, number> = {}): void {
+  recordReport(witness: string, departed: Record<string, number>): void {
     for (const [runId, departure] of this.#pending)
       departure.hasReport ||= departure.witnesses.has(witness) && Object.hasOwn(departed, runId);
   }

@@ -128,8 +128,7 @@ export class Inbox {
     for (const [runId, position, age] of data.progress) {
       const run = this.#log.run(runId);
       const isRunning = running.has(runId);
-      if (run === this.#log.own || run.isForeign || position <= run.position || (isRunning && run.hasExecuted))
-        continue;
+      if (run === this.#log.own || position <= run.position || (isRunning && run.hasExecuted)) continue;
       if (this.#precedesOpening(age)) {
         this.#log.skipTo(run, position, age);
         this.#release(run);

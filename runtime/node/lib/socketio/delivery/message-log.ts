@@ -28,8 +28,6 @@ export interface Run {
   activeAt: number;
   /** Whether this server has executed a message of it. */
   hasExecuted?: boolean;
-  /** Whether it belongs to another application. Old servers receive its messages, and report its position. */
-  isForeign?: boolean;
 }
 
 interface LoggedMessage {
@@ -129,7 +127,7 @@ export class MessageLog {
   }
 
   /** Limits the number of runs that are no longer `running`. */
-  forgetDeparted(running: ReadonlySet<unknown>): void {
+  forgetDeparted(running: ReadonlySet<string>): void {
     if (this.#runs.size <= REMEMBERED_RUNS) return;
     // Runs without messages need no memory, and must not displace others.
     const departed = this.#othersByActivity().filter(({ id }) => !running.has(id));

@@ -91,7 +91,7 @@ export class Outbox {
     const after = isNumbered(message) ? before + 1 : before;
     if (message.expiresAt !== undefined && isRequest(message))
       message.deadline = toClusterTime(this.#membership.node, message.expiresAt);
-    const envelope: Envelope = [own.id, sequence, message, 1, after];
+    const envelope: Envelope = [own.id, sequence, message, after];
     let bytes: Encoded | undefined;
     try {
       bytes = encodeEnvelope(envelope);
@@ -126,7 +126,7 @@ export class Outbox {
   sendTo(names: string[], message: Message, sequence: number): void {
     Outbox.#queuing?.flush();
     const { id, position } = this.#log.own;
-    const bytes = encodeEnvelope([id, sequence, message, 1, position]);
+    const bytes = encodeEnvelope([id, sequence, message, position]);
     this.#checkSize(bytes);
     const content = isTransient(message) ? "transient" : "control";
     const recipients = this.#servers.recipients();

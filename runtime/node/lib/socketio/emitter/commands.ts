@@ -7,7 +7,7 @@ import { decode, tryDecode } from "../protocol/codec.js";
 import type { EmitterListener } from "./handlers.js";
 import { RedisReceiver } from "./redis/receiver.js";
 import type { RecoveryGuard } from "./redis/recovery-guard.js";
-import type { Batch, Command, EmitRequest, RoomOperation, SocketFilter } from "./requests.js";
+import type { Batch, Command, EmitCommand, HeldOperation, SocketFilter } from "./requests.js";
 import { collectData } from "./socket-data.js";
 import { checkEvent } from "../protocol/events.js";
 import { EVENT, type Packet, type Unaddressed, isExpired } from "../protocol/messages.js";
@@ -59,11 +59,6 @@ export class EmitterCommands implements EmitterListener {
     this.#redis = new RedisReceiver(host);
   }
 
-  emitRequested(bytes: Buffer): void {
-    this.#broadcast(decode(bytes) as EmitRequest);
-    this.#host.flush();
-  }
-
   async batchRequested(batch: Batch): Promise<string | string[] | undefined> {
     if (isExpired(batch) && hasStalled())
       throw new Error("discarded the calls of an emitter, which timed out while this server was stalled");
@@ -75,7 +70,7 @@ export class EmitterCommands implements EmitterListener {
     this.#host.flush();
     if (batch.fetch) return collectData(batch.fetch, this.#servers, this.#host);
     if (!batch.flush) return heldFor;
-    // Servers of every version reply to this, after they have executed the earlier messages. It selects no socket.
+    // Servers reply to this after they have executed the earlier messages. It selects no socket.
     const send = (requestId: string): void =>
       this.#host.publish({
         type: MessageType.FETCH_SOCKETS,
@@ -120,7 +115,7 @@ export class EmitterCommands implements EmitterListener {
   }
 
   /** Sends an operation to the servers that may only be paused or cut off, in order with the events. Returns their nodes. */
-  #hold({ operation, rooms, except, args, age = 0 }: RoomOperation): string[] {
+  #hold({ operation, rooms, except, args, age }: HeldOperation): string[] {
     const opts = { rooms, except, flags: {} };
     const absent = [...this.#servers.recipients()].filter(([name]) => !this.#servers.others.has(name));
     const type = {
@@ -138,9 +133,9 @@ export class EmitterCommands implements EmitterListener {
   }
 
   /** Broadcasts an event as the server's own, so that it is also kept for recovery. */
-  #broadcast(request: EmitRequest): void {
-    const data = decode(request.event as Buffer) as unknown[];
+  #broadcast(command: EmitCommand): void {
+    const data = decode(command.event as Buffer) as unknown[];
     checkEvent(data);
-    this.#host.broadcast({ type: EVENT, data }, toOptions(request, request.isVolatile ? { volatile: true } : {}));
+    this.#host.broadcast({ type: EVENT, data }, toOptions(command, command.isVolatile ? { volatile: true } : {}));
   }
 }

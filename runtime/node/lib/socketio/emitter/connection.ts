@@ -6,9 +6,6 @@
 //
 // For a server that is down, nothing orders the two routes, so a removed player could get a later event. The operation
 // therefore takes the route of the events instead, and the node omits the servers for which it is held there.
-//
-// Old servers ignore `key`, and have the sockets of every application in the default one. New servers mirror theirs
-// there meanwhile, so room operations use the default application until the last old server has left.
 import { type HeadcountError, createError } from "../../errors.js";
 import type { SocketInfo } from "../../game/rooms.js";
 import { type NativeValue, native } from "../../native/index.js";
@@ -16,21 +13,10 @@ import { type CallBatch, CallQueue, type QueuedCall, REQUEST_TIMEOUT_MS, isUnrea
 import { decode, encode } from "../protocol/codec.js";
 import { type ClientOptions, NodeClient } from "./node-client.js";
 import { Prober } from "./prober.js";
-import type { Batch, Command, DataReply, EmitRequest, RoomOperation, SocketFilter } from "./requests.js";
-import {
-  DEFAULT_APPLICATION,
-  applicationOf,
-  batchRequestName,
-  emitRequestName,
-  emitterTopic,
-  oldBatchRequestName,
-  upgradedRequestName,
-} from "../protocol/names.js";
+import type { Batch, Command, DataReply, RoomOperation, SocketFilter } from "./requests.js";
+import { applicationOf, batchRequestName, emitterTopic, keyedRequestName } from "../protocol/names.js";
 import { warn } from "../warnings.js";
 import { performance, wallTime } from "../../timers.js";
-
-/** How long the finding that a namespace has no old server is reused, in milliseconds. */
-const UPGRADED_TTL_MS = 1_000;
 
 export type Operation = Command | RoomOperation;
 
@@ -40,7 +26,7 @@ interface Call {
   calledAt: number;
 }
 
-/** A request that a server has accepted. An old server, or an old node on the way, replies `null`. */
+/** A request that a server has accepted. */
 interface Accepted {
   reply: unknown;
 }
@@ -66,8 +52,6 @@ export class EmitterConnection {
   readonly #application: string;
   /** Whether the application is the default one only because the caller has named none, and has not been warned. */
   #isImplicit: boolean;
-  /** The namespace that was last found to have no old server. */
-  #upgraded = { namespace: "", until: 0 };
   #isClosed = false;
 
   private constructor(client: NodeClient, application: string | undefined) {
@@ -108,7 +92,7 @@ export class EmitterConnection {
       const heldFor = Array.isArray(sent?.reply) ? sent.reply.map(String) : [];
       first.resolve(await this.#operate(namespace, operation, operation.operation, operation.args, heldFor, age()));
     } else if (operation.type === "disconnect") {
-      // Version 0.1.2 servers and Rust servers can only close connections.
+      // Rust servers can only close connections.
       if (!(await this.#sendBatch(namespace, { commands: [operation], flush: true })))
         await this.#operate(namespace, operation, "disconnect");
       first.resolve(undefined);
@@ -128,7 +112,7 @@ export class EmitterConnection {
     const nodes = [...new Set(sockets.map(({ server }) => server))].map((node) => native.shortName(node));
     const request: Batch = { commands: [], flush: false, fetch: { rooms, except, nodes } };
     const encoded = (await this.#askServer(batchRequestName(this.#application, namespace), request))?.reply;
-    // There is no data if the namespace has only Rust servers, or the node or the server has version 0.1.6 or earlier.
+    // There is no data if the namespace has only Rust servers.
     if (typeof encoded !== "string") return sockets;
     const { data, missing } = decode(Buffer.from(encoded, "base64")) as DataReply;
     if (missing > 0)
@@ -152,47 +136,27 @@ export class EmitterConnection {
 
   /** Resolves with `undefined` unless a server has accepted the batch. */
   async #sendBatch(namespace: string, batch: Batch): Promise<Accepted | undefined> {
-    const ask = (name: string): Promise<Accepted | undefined> =>
-      this.#askServer(name, { ...batch, application: this.#application, expiresAt: wallTime() + REQUEST_TIMEOUT_MS });
-    const askOwn = (): Promise<Accepted | undefined> => ask(batchRequestName(this.#application, namespace));
-    const first = await askOwn();
-    if (first) return first;
-    if (!(await this.#isServed(upgradedRequestName(namespace)))) return ask(oldBatchRequestName(namespace));
-    // The new server is of another application, unless it has joined just now.
-    const second = await askOwn();
-    if (second) return second;
-    if (this.#isImplicit)
+    const request = { ...batch, expiresAt: wallTime() + REQUEST_TIMEOUT_MS };
+    const accepted = await this.#askServer(batchRequestName(this.#application, namespace), request);
+    if (!accepted && this.#isImplicit && (await this.#hasKeyedServer(namespace))) {
+      this.#isImplicit = false;
       warn(
         new Error(
           `the servers of the namespace ${namespace} have a \`key\`, so this emitter does not reach them; pass that key as its option \`application\``,
         ),
       );
-    this.#isImplicit = false;
-    return undefined;
+    }
+    return accepted;
   }
 
-  /** Whether any server accepts this request. */
-  async #isServed(name: string): Promise<boolean> {
+  /** Whether the namespace has a server outside the default application. */
+  async #hasKeyedServer(namespace: string): Promise<boolean> {
     try {
-      const request = { commands: [], flush: false, application: this.#application };
-      return (await this.#askServer(name, request)) !== undefined;
+      return (await this.#askServer(keyedRequestName(namespace), { commands: [], flush: false })) !== undefined;
     } catch (error) {
       if ((error as HeadcountError).code === "UNKNOWN") return true;
       throw error;
     }
-  }
-
-  /** Resolves with the application in which all of the namespace's sockets are registered. */
-  async #applicationOfSockets(namespace: string): Promise<string> {
-    const isUpgraded = this.#upgraded.namespace === namespace && performance.now() < this.#upgraded.until;
-    if (isUpgraded || this.#application === DEFAULT_APPLICATION) return this.#application;
-    if (
-      !(await this.#isServed(upgradedRequestName(namespace))) &&
-      (await this.#isServed(oldBatchRequestName(namespace)))
-    )
-      return DEFAULT_APPLICATION;
-    this.#upgraded = { namespace, until: performance.now() + UPGRADED_TTL_MS };
-    return this.#application;
   }
 
   /** Resolves the calls of a batch that a server has executed. Each distinct selection is counted once. */
@@ -212,7 +176,7 @@ export class EmitterConnection {
     await Promise.allSettled(counts.values());
   }
 
-  /** Sends events one at a time, because the namespace has only version 0.1.2 servers or Rust servers. */
+  /** Sends events one at a time, because the namespace has only Rust servers, or its Node.js servers are down. */
   async #sendSingly(namespace: string, batch: QueuedCall<Call>[]): Promise<void> {
     for (const queued of batch) {
       const startedAt = performance.now();
@@ -227,18 +191,12 @@ export class EmitterConnection {
     }
   }
 
-  async #sendEvent(namespace: string, command: Exclude<Command, { type: "disconnect" }>): Promise<NativeValue> {
-    // Version 0.1.2 servers are only in the default application.
-    const isDefault = this.#application === DEFAULT_APPLICATION;
-    if (command.type === "serverSideEmit")
-      return isDefault
-        ? this.#client.request((handle, call) =>
-            native.emitToServers(handle, emitterTopic(namespace), command.event, call),
-          )
-        : null;
+  #sendEvent(namespace: string, command: Exclude<Command, { type: "disconnect" }>): Promise<NativeValue> {
+    if (command.type === "serverSideEmit") {
+      const topic = emitterTopic(this.#application, namespace);
+      return this.#client.request((handle, call) => native.emitToServers(handle, topic, command.event, call));
+    }
     const { rooms, except, isVolatile, event } = command;
-    if (isDefault && (await this.#askServer(emitRequestName(namespace), { rooms, except, isVolatile, event })))
-      return this.#count(namespace, command);
     // The sockets of Rust servers expect plain JSON.
     const packet = encode(decode(event as Buffer));
     return this.#client.request((handle, call) =>
@@ -258,15 +216,15 @@ export class EmitterConnection {
     }
   }
 
-  async #askServer(name: string, request: Batch | EmitRequest): Promise<Accepted | undefined> {
+  async #askServer(name: string, request: Batch): Promise<Accepted | undefined> {
     const result = await this.#client.request((handle, call) =>
       native.askServer(handle, name, encode(request), call, REQUEST_TIMEOUT_MS, true),
     );
     this.#prober.replied(name);
-    return typeof result === "string" ? { reply: result === "" ? null : JSON.parse(result) } : undefined;
+    return typeof result === "string" ? { reply: JSON.parse(result) } : undefined;
   }
 
-  async #operate(
+  #operate(
     namespace: string,
     { rooms, except }: SocketFilter,
     operation: string,
@@ -274,9 +232,8 @@ export class EmitterConnection {
     skippedNodes: string[] = [],
     age = 0,
   ): Promise<NativeValue> {
-    const application = await this.#applicationOfSockets(namespace);
     return this.#client.request((handle, call) =>
-      native.order(handle, namespace, rooms, except, operation, args, call, application, skippedNodes, age),
+      native.order(handle, namespace, rooms, except, operation, args, call, this.#application, skippedNodes, age),
     );
   }
 }

@@ -8,25 +8,28 @@ export interface SocketFilter {
   except: string[];
 }
 
-/** An event for clients. `event` is encoded. This is the only request that version 0.1.2 servers accept. */
-export interface EmitRequest extends SocketFilter {
+/** An event for clients. `event` is encoded. */
+export interface EmitCommand extends SocketFilter {
+  type: "emit";
   isVolatile: boolean;
   event: Uint8Array;
 }
 
 /** A command in a batch. `disconnect` leaves the connections open. */
 export type Command =
-  | ({ type: "emit" } & EmitRequest)
-  | { type: "serverSideEmit"; event: Uint8Array }
-  | ({ type: "disconnect" } & SocketFilter);
+  EmitCommand | { type: "serverSideEmit"; event: Uint8Array } | ({ type: "disconnect" } & SocketFilter);
 
 /** An operation of the native module on the selected sockets. `disconnect` closes their connections. */
 export interface RoomOperation extends SocketFilter {
   type: "rooms";
   operation: "join" | "leave" | "disconnect" | "fetch";
   args: string[];
-  /** The milliseconds since it was called, which its stamp must not include. Emitters up to version 0.1.6 omit it. */
-  age?: number;
+}
+
+/** An operation for the servers that are down, which must execute it before the later events. */
+export interface HeldOperation extends RoomOperation {
+  /** The milliseconds since it was called, which its stamp must not include. */
+  age: number;
 }
 
 /** Asks for the `socket.data` of the selected sockets on these nodes, which have their short names. */
@@ -45,11 +48,7 @@ export interface Batch extends Expiring {
   commands: Command[];
   /** Whether to delay the reply until the other servers have executed these commands and all earlier ones. */
   flush: boolean;
-  /** The emitter's application. Emitters up to version 0.1.5 omit it. */
-  application?: string;
-  /** For the servers that are down, which must execute it before the later events. Old servers ignore it. */
-  held?: RoomOperation;
-  /** Servers up to version 0.1.6 ignore it. */
+  held?: HeldOperation;
   fetch?: DataRequest;
 }
 
@@ -68,8 +67,7 @@ function isBatch({ commands, held, fetch }: Partial<Batch>): boolean {
   return (
     Array.isArray(commands) &&
     commands.every(isCommand) &&
-    (!held || [held.rooms, held.except, held.args].every(Array.isArray)) &&
-    Number.isSafeInteger(held?.age ?? 0) &&
+    (!held || ([held.rooms, held.except, held.args].every(Array.isArray) && Number.isSafeInteger(held.age))) &&
     (!fetch || [fetch.rooms, fetch.except, fetch.nodes].every(Array.isArray))
   );
 }

@@ -27,7 +27,7 @@ const namespacesByNode = new WeakMap<Node, Set<string>>();
  */
 export type Content = "packets" | "control" | "transient";
 
-export interface MembershipListener extends RegistryHost, Omit<ServerListListener, "changed"> {
+export interface MembershipListener extends RegistryHost, ServerListListener {
   emitters: EmitterListener;
   /** Another server has sent a message. */
   message(payload: Encoded): void;
@@ -39,8 +39,8 @@ export interface MembershipListener extends RegistryHost, Omit<ServerListListene
 
 export class Membership {
   /**
-   * The id by which other servers address this one. The first server on each node uses the node's name, because version
-   * 0.1.1 servers assume that a node without a server of that name is a Rust server. It changes when the server leaves,
+   * The id by which other servers address this one. The first server on each node uses the node's name, so that its
+   * peers can find it by that name while the node is down and the list is hidden. It changes when the server leaves,
    * because the next server on the node takes that name.
    */
   id: string;
@@ -87,11 +87,6 @@ export class Membership {
       joined: (name, server) => listener.joined(name, server),
       left: (server) => this.#hasLeft || listener.left(server),
       stopped: () => listener.stopped(),
-      foreign: (runId) => listener.foreign(runId),
-      changed: () => {
-        this.#emitters.update(this.#isOnlyApplication);
-        void this.sockets.update(this.list.hasOldServers);
-      },
     });
   }
 
@@ -118,10 +113,6 @@ export class Membership {
     return this.nodeName + ID_SEPARATOR + this.#runId;
   }
 
-  get #isOnlyApplication(): boolean {
-    return this.list.foreign.size === 0 && !this.list.hasOldServers;
-  }
-
   readonly #leaving = (): void => this.#listener.leaving();
 
   async #register(): Promise<void> {
@@ -132,7 +123,7 @@ export class Membership {
       this.#listen().then((listening) => (this.#listening = listening)),
     ]);
     for (const step of steps) if (step.status === "rejected") throw step.reason;
-    await Promise.all([this.#emitters.open(this.#isOnlyApplication), this.sockets.update(this.list.hasOldServers)]);
+    await this.#emitters.open();
     await this.list.add();
     this.list.refresh();
     const served = this.sockets.nodesWith([]);
@@ -183,7 +174,7 @@ export class Membership {
     const shared = this.#hasLeft
       ? []
       : [listenOnNode(this.node, this.nodeName, this.#runId, { message, overflow: gap })];
-    const steps = await Promise.allSettled([inbox, ...shared, ...this.list.watch()]);
+    const steps = await Promise.allSettled([inbox, ...shared, this.list.watch()]);
     const end = (): void => steps.forEach((step) => step.status === "fulfilled" && step.value.end());
     try {
       for (const step of steps) if (step.status === "rejected") throw step.reason;
@@ -239,10 +230,9 @@ export class Membership {
 
   send(name: string, server: Server | undefined, payload: Encoded, content: Content): void {
     const { presence } = this.node;
-    const [topic, bytes] =
-      server?.isOld === false
-        ? [nodeTopic(server.node), addressTo(server.runId as string, payload)]
-        : [inboxTopic(this.#namespace, name), payload];
+    const [topic, bytes] = server
+      ? [nodeTopic(server.node), addressTo(server.runId, payload)]
+      : [inboxTopic(this.#namespace, name), payload];
     const published =
       content === "transient" ? presence.publishTransient(topic, bytes) : presence.publish(topic, bytes);
     published.catch(content === "packets" ? this.#reportUnsent : warn);

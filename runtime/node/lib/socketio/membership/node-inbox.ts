@@ -1,6 +1,6 @@
 // The topic that all servers of a node share, so that a sender's messages stay in order across namespaces.
 //
-// Each payload starts with the run id of its recipient. Old servers know only the topic of each single server.
+// Each payload starts with the run id of its recipient.
 import type { Node } from "../../node.js";
 import type { Ending } from "../../data/presence.js";
 import { type Encoded, toBuffer } from "../protocol/codec.js";

@@ -2,7 +2,7 @@
 //
 // An operation can arrive long after it was sent, and after newer ones of other senders. Its sender therefore stamps it
 // with the cluster's time, and the node decides for which sockets it has been superseded. The node also sees the
-// operations of Rust servers and emitters. An operation without a stamp always applies.
+// operations of Rust servers and emitters. A local operation has no stamp, and always applies.
 import { type Adapter, MessageType } from "socket.io-adapter";
 
 import { type RoomOperation, fromJson } from "../protocol/messages.js";

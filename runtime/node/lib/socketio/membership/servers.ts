@@ -31,10 +31,7 @@ export interface Replies {
 export interface Server {
   /** The name of its node, in the short form that peers use. */
   node: string;
-  /** Whether it runs version 0.1.5. */
-  isOld: boolean;
-  /** Its run id. That of an old server is set once a message from it has arrived. */
-  runId?: string | undefined;
+  runId: string;
   /** Whether it has sent its farewell. */
   isClosed?: boolean;
   /** Whether a recovery request to it has timed out since its last message. */
@@ -78,7 +75,7 @@ export class Servers {
   }
 
   /** The run ids of the listed servers. */
-  runIds(): Set<string | undefined> {
+  runIds(): Set<string> {
     return new Set([...this.#others.values()].map(({ runId }) => runId));
   }
 
@@ -113,12 +110,10 @@ export class Servers {
     }
   }
 
-  /** Adds a server. Only an old one has no run id. */
-  add(name: string, node: string, runId: string | undefined): Server {
-    const isOld = runId === undefined;
+  add(name: string, node: string, runId: string): Server {
     const absent = this.#absent.get(name)?.server;
-    const details = { node, isOld, runId, isSilent: false };
-    const hasReturned = absent && (isOld ? absent.isOld : absent.runId === runId);
+    const details = { node, runId, isSilent: false };
+    const hasReturned = absent?.runId === runId;
     if (absent && !hasReturned) this.forget(name);
     // The outbox keeps state for the object of a server that returns.
     const server = hasReturned ? Object.assign(absent, details, { returnedAt: performance.now() }) : details;

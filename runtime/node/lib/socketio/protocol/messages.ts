@@ -20,7 +20,7 @@ interface Addressed {
 export interface Expiring {
   /** On its sender's clock. */
   expiresAt?: number | undefined;
-  /** On the cluster's clock. Only requests have it, and servers up to version 0.1.6 omit and ignore it. */
+  /** On the cluster's clock. Only requests have it. */
   deadline?: number | undefined;
 }
 
@@ -39,8 +39,8 @@ export type Progress = [runId: string, position: number, age: number];
 
 /**
  * Sends the current offset (`place`) to a server, so that it knows which packets it lacks. `departed` has the
- * milliseconds since each departed run left. `ended` has the runs whose last position the sender knows, and
- * servers of version 0.1.5 omit it. A *farewell* lists the sender's own run there.
+ * milliseconds since each departed run left. `ended` has the runs whose last position the sender knows. A *farewell*
+ * lists the sender's own run there.
  */
 export type Greeting = Addressed & {
   type: "greeting";
@@ -50,7 +50,7 @@ export type Greeting = Addressed & {
     knowsAll: boolean;
     departed: Record<string, number>;
     progress: Progress[];
-    ended?: string[];
+    ended: string[];
   };
 };
 export const GREETING = "greeting";
@@ -83,7 +83,7 @@ export type ResendReply = Addressed & { type: "resent"; data: ResendRequest["dat
 /** Takes the position of a message that could not be encoded, was too large, or is a request that must not arrive late. */
 type Omitted = Addressed & { type: "omitted"; data: object };
 
-/** A join, leave or disconnect. `stamp` is the cluster's time of the call; servers up to version 0.1.6 omit and ignore it. */
+/** A join, leave or disconnect. `stamp` is the cluster's time of the call. Only a local operation has none. */
 export type RoomOperation = Addressed &
   (
     | { type: MessageType.SOCKETS_JOIN | MessageType.SOCKETS_LEAVE; data: { rooms: Room[] } }
@@ -132,10 +132,10 @@ export const fromJson = ({ rooms, except, flags }: Options): BroadcastOptions =>
 });
 
 /**
- * The wire format: the sender's run id, the sequence number of its last recoverable packet, the message, a flag that
- * released servers expect, and the sender's position, which counts its numbered messages.
+ * The wire format: the sender's run id, the sequence number of its last recoverable packet, the message, and the
+ * sender's position, which counts its numbered messages.
  */
-export type Envelope = [runId: string, sequence: number, message: Message, countsPackets: 1, position: number];
+export type Envelope = [runId: string, sequence: number, message: Message, position: number];
 
 /** The envelope of the most common message, a plain broadcast of an event. Without keys, it is cheaper to encode and parse. */
 type CompactEnvelope = [
@@ -185,10 +185,10 @@ export const isTransient = (message: Message): boolean =>
 export const isExpired = ({ expiresAt = Infinity }: Expiring): boolean => wallTime() > expiresAt;
 
 /** Encodes the message that takes the position of a request, for servers that miss the request itself. */
-export const encodeOmitted = ([runId, sequence, { uid, nsp }, , position]: Envelope): Buffer =>
-  encode([runId, sequence, { type: "omitted", uid, nsp, data: {} }, 1, position] satisfies Envelope);
+export const encodeOmitted = ([runId, sequence, { uid, nsp }, position]: Envelope): Buffer =>
+  encode([runId, sequence, { type: "omitted", uid, nsp, data: {} }, position] satisfies Envelope);
 
-export const positionsOf = ([, , message, , position]: Envelope): Positions => ({
+export const positionsOf = ([, , message, position]: Envelope): Positions => ({
   before: isNumbered(message) ? position - 1 : position,
   after: position,
 });
@@ -203,8 +203,7 @@ const isOptions = (value: unknown): boolean =>
 const isListOf = (value: unknown, isItem: (item: unknown[]) => boolean): boolean =>
   Array.isArray(value) && value.every((item) => Array.isArray(item) && isItem(item));
 const isTextList = (value: unknown): boolean => Array.isArray(value) && value.every((item) => typeof item === "string");
-const isOperation = ({ opts, stamp }: Record<string, unknown>): boolean =>
-  isOptions(opts) && (stamp === undefined || Number.isFinite(stamp));
+const isOperation = ({ opts, stamp }: Record<string, unknown>): boolean => isOptions(opts) && Number.isFinite(stamp);
 const isProgress = ([runId, position, age]: unknown[]): boolean =>
   typeof runId === "string" && Number.isSafeInteger(position) && Number.isFinite(age);
 const isPage = (value: unknown): boolean =>
@@ -240,7 +239,7 @@ function isMessage(value: unknown): value is Message {
         typeof data["place"] === "string" &&
         isObject(data["departed"]) &&
         isListOf(data["progress"], isProgress) &&
-        isTextList(data["ended"] ?? [])
+        isTextList(data["ended"])
       );
     case "resend":
     case "resent":
@@ -258,7 +257,7 @@ function isMessage(value: unknown): value is Message {
 
 /** Encodes a message for other servers. As with the Redis adapter, values that only servers exchange are JSON. */
 export function encodeEnvelope(envelope: Envelope): Encoded {
-  const [runId, sequence, message, , position] = envelope;
+  const [runId, sequence, message, position] = envelope;
   if (isPlainBroadcast(message)) {
     const { packet, opts } = message.data as { packet: Packet; opts: Options };
     const compact: CompactEnvelope = [
@@ -294,7 +293,6 @@ function expand(value: unknown): unknown {
       data: { packet: { type: EVENT, data }, opts: { rooms, except, flags } },
       expiresAt,
     },
-    1,
     position,
   ];
 }
@@ -307,7 +305,7 @@ export function decodeEnvelope(bytes: Encoded): Envelope {
     typeof value[0] === "string" &&
     Number.isSafeInteger(value[1]) &&
     isMessage(value[2]) &&
-    Number.isSafeInteger(value[4])
+    Number.isSafeInteger(value[3])
   )
     return value as unknown as Envelope;
   throw malformedMessage();

@@ -1,5 +1,5 @@
 // Values that JSON changes but MessagePack preserves: dates, `NaN` and the infinities. They are listed beside the JSON
-// text, so that a receiver that ignores the list still gets valid data.
+// text, which has their JSON forms.
 import { types } from "node:util";
 
 /** The keys that lead to a value, its type, and its number as text. A date's number is its time in milliseconds. */

@@ -197,7 +197,7 @@ export class PacketLog {
   }
 
   /** Learns of packets that another server received from servers that are no longer `running`. */
-  mergeDeparted(offset: string, running: ReadonlySet<unknown>): void {
+  mergeDeparted(offset: string, running: ReadonlySet<string>): void {
     for (const [from, last] of parseOffset(offset)) {
       const run = this.#runs.get(from);
       if (!run || from === this.#ownRun || running.has(from) || last <= run.last) continue;
@@ -209,7 +209,7 @@ export class PacketLog {
   }
 
   /** Records that every server that is no longer `running` has left. */
-  settleDeparted(running: ReadonlySet<unknown>): void {
+  settleDeparted(running: ReadonlySet<string>): void {
     for (const [name, run] of this.#runs) {
       if (name === this.#ownRun || running.has(name)) continue;
       run.leftAt = Math.min(run.leftAt, performance.now());

@@ -15,9 +15,9 @@ const CATCH_UP_CHECKS = 100;
 const CATCH_UP_INTERVAL_MS = 10;
 
 /**
- * A stored session. `received` is its server's offset at the time, which servers up to version 0.1.4 do not write.
- * `sent` has the offsets of a client that had missed nothing by then. Servers up to 0.1.6 omit and ignore it, those up
- * to 0.1.5 do not write `application`, and version 0.1.1 servers do not write `stays`.
+ * A stored session. `received` is its server's offset at the time. `sent` has the offsets of a client that had missed
+ * nothing by then. A data file may hold a session without `sent` (written up to 0.1.6), `application` (0.1.5),
+ * `received` (0.1.4) or `stays` (0.1.1).
  */
 export type StoredSession = Pick<Session, "sid" | "pid" | "rooms" | "data"> & {
   application?: string;

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 
+import { recordsKey } from "../../../dist/socketio/protocol/names.js";
 import { NODE_OPTIONS } from "../../harness/nodes.mjs";
 import { TIMEOUT, until } from "../../harness/processes.mjs";
 import { nextWarning } from "../../harness/warnings.mjs";
@@ -108,7 +109,7 @@ test("a namespace that closes before it has joined sends its packets", TIMEOUT, 
   const two = await startServer("two", [one]);
   two.io.of("/game");
   const watcher = await client(two, "/game");
-  await until(() => one.node.presence.scard("headcount:socket.io:servers:/game"), 1);
+  await until(() => one.node.presence.hlen(recordsKey("/game")), 1);
   one.io.of("/game").emit("news", 0);
   await one.end();
   await one.node.leave();

@@ -42,7 +42,7 @@ for (const [name, [steps, expected]] of Object.entries(CASES)) {
     });
     const actions = {
       witness: () => servers.add("other", "other", "other run"),
-      disappear: () => departures.begin("run", { node: "sender", isOld: false }),
+      disappear: () => departures.begin({ node: "sender", runId: "run" }),
       return: () => departures.cancel("run"),
       restart: () => (state = "up"),
       gap: () => departures.interrupt(),
@@ -70,7 +70,7 @@ test("packets that another server has are lost only once pub/sub has reported a 
     return lost.mock.callCount();
   };
   inbox.open();
-  departures.begin("run", { node: "sender", isOld: false });
+  departures.begin({ node: "sender", runId: "run" });
   departures.confirm(["run"]);
   assert.equal(lossesAfterGreeting(), 0);
   departures.interrupt();

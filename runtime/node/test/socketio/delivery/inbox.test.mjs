@@ -34,7 +34,7 @@ function pair() {
   const log = new MessageLog("sender", DURATION_MS);
   const [executed, requests] = [[], []];
   const inbox = new Inbox(new MessageLog("receiver", DURATION_MS), new Servers(), {
-    execute: (envelope) => executed.push(envelope[4]),
+    execute: (envelope) => executed.push(envelope[3]),
     requestResend: (uid, runId, after) => requests.push({ uid, runId, after }),
     lost: () => executed.push("lost"),
   });
@@ -43,7 +43,6 @@ function pair() {
       "sender",
       0,
       { type: MessageType.SERVER_SIDE_EMIT, uid: "a", nsp: "/", data: { packet: [payload] } },
-      1,
       log.own.position + 1,
     ]);
     log.append(log.own, bytes);

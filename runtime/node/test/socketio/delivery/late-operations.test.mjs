@@ -112,22 +112,28 @@ describe("a late operation", { concurrency: true }, () => {
     await until(() => socket.connected, false);
   });
 
-  test("applies if it has no stamp, and is ignored if it is malformed", TIMEOUT, async () => {
+  test("is ignored if it is malformed or has no stamp", TIMEOUT, async () => {
     const { slow, home, socket } = await start();
     const publish = (message) =>
       slow.node.presence.publish(
         inboxTopic("/", "home"),
-        encodeEnvelope(["released", 0, { uid: "old", nsp: "/", ...message }, 1, 0]),
+        encodeEnvelope(["stranger", 0, { uid: "stranger", nsp: "/", ...message }, 0]),
       );
     const join = (data) => ({ type: "held", data: { type: MessageType.SOCKETS_JOIN, data } });
     const opts = { rooms: [], except: [], flags: {} };
     home.io.socketsLeave(["red", "blue"]);
-    for (const data of [undefined, { opts }, { opts, rooms: ["blue"], stamp: "now" }]) {
+    const stamp = home.node.clusterTime();
+    for (const data of [
+      undefined,
+      { opts, stamp },
+      { opts, rooms: ["blue"] },
+      { opts, rooms: ["blue"], stamp: "now" },
+    ]) {
       const warned = nextWarning(/malformed/);
       await publish(join(data));
       await warned;
     }
-    await publish(join({ opts, rooms: ["red"] }));
+    await publish(join({ opts, rooms: ["red"], stamp }));
     await until(() => roomsOf(socket, "red", "blue"), ["red"]);
   });
 });

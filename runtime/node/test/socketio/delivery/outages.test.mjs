@@ -124,6 +124,27 @@ describe("a paused server", { concurrency: true }, () => {
     assert.ok(!(await paused.ask("notes")).includes("late"));
   });
 
+  for (const key of ["socket.io", "shop"]) {
+    test(
+      `gets an emitter's server-side event although no other server holds it, in ${key}`,
+      TIMEOUT,
+      async (context) => {
+        const paused = await server("paused", [], { key, node });
+        const relay = await startNode({ name: "relay", seeds: [paused.address], ...node });
+        const emitter = await Emitter.connect({ nodes: [relay.me().address], application: key });
+        context.after(() => (emitter.close(), relay.kill()));
+        await until(
+          async () => (await emitter.serverSideEmit("note", "first"), (await paused.ask("notes")).length > 0),
+        );
+        await pause(paused.child);
+        await waitUntilAlone(relay);
+        await emitter.serverSideEmit("note", "held");
+        paused.child.kill("SIGCONT");
+        await until(async () => (await paused.ask("notes")).includes("held"));
+      },
+    );
+  }
+
   test("gets the packets for a room that it has yet to join, with toMembersOnly", TIMEOUT, async () => {
     const { sender, paused, socket } = await startPaused({}, { toMembersOnly: true });
     sender.io.in("red").socketsJoin("blue");

@@ -5,6 +5,7 @@ import { setTimeout } from "node:timers/promises";
 
 import { Absence } from "../../../dist/socketio/membership/absence.js";
 import { Servers } from "../../../dist/socketio/membership/servers.js";
+import { recordsKey } from "../../../dist/socketio/protocol/names.js";
 import { startNode } from "../../harness/nodes.mjs";
 import { HUNG_MS, TIMEOUT, pause, stopAll as stopProcesses, until } from "../../harness/processes.mjs";
 import { client, closeAll, dropConnection, news, reconnect, server } from "../harness/cluster.mjs";
@@ -121,7 +122,7 @@ describe("requests", { concurrency: true }, () => {
     receiver.io.of("/game");
     const socket = await client(receiver, "/game");
     socket.on("news", (value, acknowledge) => acknowledge(value));
-    await until(() => sender.node.presence.scard("headcount:socket.io:servers:/game"), 1);
+    await until(() => sender.node.presence.hlen(recordsKey("/game")), 1);
     const game = sender.io.of("/game");
     const emit = (value) => game.timeout(HUNG_MS).emitWithAck("news", value);
     assert.deepEqual(await emit(0), [0]);

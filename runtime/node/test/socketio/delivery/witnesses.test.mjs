@@ -44,7 +44,7 @@ test("a loss stays likely if the reports predate the crash, or come from a later
   servers.add("witness", "witness", "witness run");
   detectStalls();
   stall();
-  departures.begin("run", { node: "sender", isOld: false });
+  departures.begin({ node: "sender", runId: "run" });
   departures.interrupt();
   departures.recordReport("witness run", { "earlier run": 0 });
   departures.recordReport("later run", { run: 0 });

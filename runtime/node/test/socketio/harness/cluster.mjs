@@ -5,10 +5,11 @@ import { nodeOptions } from "../../harness/nodes.mjs";
 import { HUNG_MS, start, until } from "../../harness/processes.mjs";
 
 /** Starts a server with the headcount adapter, or with the Redis adapter if `redis` is a port. */
-export async function server(name, seeds, { redis, node, ...io } = {}) {
+export async function server(name, seeds, { redis, node, key, ...io } = {}) {
   const started = await start("socketio/harness/server.mjs", {
     node: nodeOptions({ name, seeds, ...node }),
     redis,
+    key,
     io,
   });
   return { ...started, waitForDisconnect: (id) => started.ask("waitForDisconnect", id) };

@@ -12,11 +12,11 @@ import { HUNG_MS } from "../../harness/processes.mjs";
 import { waitForDisconnect } from "./servers.mjs";
 import { SERVER_OPTIONS } from "./timeouts.mjs";
 
-const { node: options, redis, io: overrides } = JSON.parse(process.argv[2]);
+const { node: options, redis, key, io: overrides } = JSON.parse(process.argv[2]);
 const node = await Node.start(options);
 await node.ready();
 
-const adapterOptions = { requestsTimeout: HUNG_MS };
+const adapterOptions = { requestsTimeout: HUNG_MS, key };
 
 async function overRedis(port) {
   const clients = [1, 2].map(() => createClient({ url: `redis://127.0.0.1:${port}` }));

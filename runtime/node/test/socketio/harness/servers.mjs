@@ -73,7 +73,7 @@ export async function waitForPeers(...servers) {
   for (const { adapter } of servers) await until(async () => (await adapter.serverCount()) === servers.length);
 }
 
-/** Waits until these servers know each other's versions, and have received each other's earlier messages. */
+/** Waits until these servers know each other, and have received each other's earlier messages. */
 export async function synchronize(...servers) {
   await waitForPeers(...servers);
   for (const { io } of servers) await io.fetchSockets();
