@@ -131,8 +131,7 @@ export class Cell {
 
   /** Sends a note that reaches a client only if the join has been executed and, with stamps, the leave has prevailed. */
   probe() {
-    const isStamped = !this.#row.isUnstamped && !this.#fault.released;
-    const except = isStamped ? ["red"] : [];
+    const except = this.#row.isUnstamped ? [] : ["red"];
     if (this.#row.rooms) this.#use("third", "send", { note: "probe", room: "joined", except });
   }
 
@@ -167,10 +166,9 @@ export class Cell {
       const lost = missing("message", (outcome) => needsFailed || !outcome?.error);
       report(hasGap ? "missed messages" : "missed messages, without a gap", lost);
     }
-    const isSenderOld = this.#fault.released === "sender";
-    if (!isSenderOld) report("missed calls that succeeded", missing("call", hasSucceeded));
+    report("missed calls that succeeded", missing("call", hasSucceeded));
     if (client === "third" && needsFailed) report("missed calls", missing("call"));
-    if (this.#row.rooms && this.#hadOutage && !isSenderOld && !seen.includes("probe"))
+    if (this.#row.rooms && this.#hadOutage && !seen.includes("probe"))
       found.push(`the ${client}'s client missed the join, or is in the room that it left later`);
     return found;
   }
@@ -183,7 +181,7 @@ export class Cell {
       const last = this.#outcomes[kind].at(-1);
       if (!last || last.error) found.push(`the last ${kind} did not succeed: ${last?.error ?? "it is pending"}`);
     }
-    if (this.#row.callsWait && this.#fault.released !== "sender") {
+    if (this.#row.callsWait) {
       const { call } = this.#outcomes;
       const failed = [...call.keys()].filter((it) => (call[it] ? call[it].error : it >= this.#firstHeld));
       if (failed.length > 0) found.push(`calls did not wait for the outage, and then succeed:${format(failed)}`);

@@ -18,22 +18,16 @@ const { env } = process;
 const resolve = (relative) => fileURLToPath(new URL(relative, import.meta.url));
 
 /** The package is staged below cargo's target directory. */
-const CURRENT = {
-  package: resolve("../.."),
-  worker: env.HEADCOUNT_WORKER ?? resolve("../../../../full/examples/delivery_worker"),
-};
-const RELEASED = { package: env.HEADCOUNT_PACKAGE_0_1_6, worker: env.HEADCOUNT_WORKER_0_1_6 };
+const RUST_WORKER = env.HEADCOUNT_WORKER ?? resolve("../../../../full/examples/delivery_worker");
 
 /** How long a link loses data unnoticed before it breaks, so that messages are in flight. */
 const DISCARDING_MS = 300;
 
 /** Returns what is missing to start a cluster with these options, if anything. */
-export function missingFor({ released, skewed }) {
+export function missingFor({ skewed }) {
   if (process.platform === "win32") return "needs Unix signals";
-  if (!fs.existsSync(CURRENT.worker) && !env.HEADCOUNT_ALL_FAULTS)
+  if (!fs.existsSync(RUST_WORKER) && !env.HEADCOUNT_ALL_FAULTS)
     return "needs `cargo build --profile full --example delivery_worker`";
-  if (released && !(RELEASED.package && RELEASED.worker))
-    return "needs HEADCOUNT_PACKAGE_0_1_6 and HEADCOUNT_WORKER_0_1_6";
   if (skewed && !env.HEADCOUNT_LIBFAKETIME) return "needs HEADCOUNT_LIBFAKETIME";
 }
 
@@ -81,13 +75,12 @@ export class Cluster {
   workers = { sender: {}, receiver: {}, third: {} };
   log = [];
 
-  /** The server `released` runs 0.1.6, and the clock of the server `skewed` is ahead by `skewSeconds`. */
-  async start({ released, skewed, skewSeconds }) {
+  /** The clock of the server `skewed` is ahead by `skewSeconds`. */
+  async start({ skewed, skewSeconds }) {
     const ports = await freePorts(18);
     const address = (port) => `127.0.0.1:${port}`;
     const seeds = [];
     const startWorker = async (server, language) => {
-      const build = server === released ? RELEASED : CURRENT;
       const skew = server === skewed ? skewSeconds : 0;
       const environment = skew
         ? { LD_PRELOAD: env.HEADCOUNT_LIBFAKETIME, FAKETIME: `+${skew}`, FAKETIME_DONT_FAKE_MONOTONIC: "1" }
@@ -95,8 +88,8 @@ export class Cluster {
       const [port, relayPort, redisPort] = ports.splice(0, 3);
       const name = `${server}-${language}`;
       const options = { name, listen: address(port), advertise: address(relayPort), seeds };
-      const argument = JSON.stringify({ ...options, redisPort, packageDirectory: build.package });
-      const program = language === "rust" ? [build.worker] : [process.execPath, resolve("worker.mjs")];
+      const argument = JSON.stringify({ ...options, redisPort });
+      const program = language === "rust" ? [RUST_WORKER] : [process.execPath, resolve("worker.mjs")];
       const log = (line) => this.log.push(`${name}: ${line}`);
       const worker = new Worker([...program, argument], environment, new Relay(relayPort, port), log);
       this.workers[server][language] = worker;

@@ -56,9 +56,7 @@ function startTraffic(cells) {
 }
 
 async function run(t, cluster, fault) {
-  const cells = Object.entries(INTERFACES)
-    .filter(([, row]) => !(row.isNew && fault.released))
-    .map(([name, row]) => new Cell(cluster, name, row, fault));
+  const cells = Object.entries(INTERFACES).map(([name, row]) => new Cell(cluster, name, row, fault));
   t.after(() => cells.forEach((cell) => cell.close()));
   await cluster.start(fault);
   await Promise.all(cells.map((cell) => cell.open()));

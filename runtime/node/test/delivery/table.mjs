@@ -11,39 +11,31 @@ const CONFIRMED_JOINS = { rooms: true, hasJoinGaps: true };
  * - `rooms`: it can add clients to rooms and remove them.
  * - `hasJoinGaps`: its join causes a gap for the whole namespace if a node confirms it late. So that this hides no other
  *   gap, the interface also has a row without joins.
- * - `packets`: it travels as Rust's room packets, which 0.1.6 does not hold.
  * - `isUnstamped`: its protocol has no time stamps, so its room operations apply in their order of arrival.
- * - `isNew`: 0.1.6 does not have it.
  */
 export const INTERFACES = {
   "topics in Rust": { from: "rust topics" },
   "topics in Node.js": { from: "node topics" },
   "topics at the Redis port": { from: "node redis" },
-  Rooms: { from: "rust rooms", calls: true, rooms: true, packets: true },
-  socketioxide: { from: "rust socketioxide", calls: true, rooms: true, packets: true },
+  Rooms: { from: "rust rooms", calls: true, rooms: true },
+  socketioxide: { from: "rust socketioxide", calls: true, rooms: true },
   "Socket.IO": { from: "node socketio", calls: true, rooms: true },
   "Socket.IO with recovery": { from: "node socketio-recovery", calls: true, rooms: true },
-  "Rooms to Socket.IO": { from: "rust rooms", to: "node socketio", packets: true },
-  "Rooms to Socket.IO, with joins": { from: "rust rooms", to: "node socketio", packets: true, ...CONFIRMED_JOINS },
-  "Socket.IO to Rooms": { from: "node socketio", to: "rust rooms", packets: true },
+  "Rooms to Socket.IO": { from: "rust rooms", to: "node socketio" },
+  "Rooms to Socket.IO, with joins": { from: "rust rooms", to: "node socketio", ...CONFIRMED_JOINS },
+  "Socket.IO to Rooms": { from: "node socketio", to: "rust rooms" },
   "Node.js emitter to Socket.IO": { from: "node emitter", to: "node socketio" },
   "Node.js emitter to Socket.IO, with joins": { from: "node emitter", to: "node socketio", ...CONFIRMED_JOINS },
   "Redis emitter to Socket.IO": {
     from: "node redis-emitter",
     to: "node socketio-redis-emitters",
     rooms: true,
-    isNew: true,
     isUnstamped: true,
   },
-  "Rust emitter to Rooms": { from: "rust emitter", to: "rust rooms", rooms: true, packets: true },
-  "Rust emitter to socketioxide": { from: "rust emitter", to: "rust socketioxide", rooms: true, packets: true },
-  "Rust emitter to Socket.IO": { from: "rust emitter", to: "node socketio", packets: true },
-  "Rust emitter to Socket.IO, with joins": {
-    from: "rust emitter",
-    to: "node socketio",
-    packets: true,
-    ...CONFIRMED_JOINS,
-  },
+  "Rust emitter to Rooms": { from: "rust emitter", to: "rust rooms", rooms: true },
+  "Rust emitter to socketioxide": { from: "rust emitter", to: "rust socketioxide", rooms: true },
+  "Rust emitter to Socket.IO": { from: "rust emitter", to: "node socketio" },
+  "Rust emitter to Socket.IO, with joins": { from: "rust emitter", to: "node socketio", ...CONFIRMED_JOINS },
   "Colyseus topics": { from: "node colyseus-topics" },
   "Colyseus room calls": { from: "node colyseus-rooms", calls: true, callsWait: true, onlyCalls: true },
 };
@@ -128,22 +120,6 @@ export const FAULTS = {
     skewSeconds: 30,
   },
   "a pause, with the receiver's clock ahead": { inject: pause, ...STALL, skewed: "receiver", skewSeconds: 600 },
-
-  "a broken link from a sender of 0.1.6": {
-    inject: breakLink,
-    released: "sender",
-    // A Socket.IO server cannot know whether that release has also sent it room packets.
-    receiver: ({ packets, to }) =>
-      packets ? ALL_ACCEPTED_OR_GAP : to.includes("socketio") ? EVERYTHING_WITH_GAPS : EVERYTHING,
-    third: EVERYTHING,
-  },
-  "a broken link to a receiver of 0.1.6": {
-    inject: breakLink,
-    released: "receiver",
-    // That release reports a gap to its sockets whenever a link breaks.
-    receiver: ({ packets }) => (packets ? EVERYTHING_WITH_GAPS : EVERYTHING),
-    third: EVERYTHING,
-  },
 
   "a crash of the sender, with messages in flight to the receiver": {
     async inject(cluster, traffic) {

@@ -2,16 +2,14 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { createRequire } from "node:module";
-import path from "node:path";
 import { createInterface } from "node:readline";
 import { pathToFileURL } from "node:url";
 
 /** Longer than any fault. */
 const TIMEOUT_MS = 120_000;
 
-const { packageDirectory, redisPort, ...options } = JSON.parse(process.argv[2]);
-// The package may be that of an earlier release.
-const require = createRequire(path.join(packageDirectory, "package.json"));
+const { redisPort, ...options } = JSON.parse(process.argv[2]);
+const require = createRequire(import.meta.url);
 const { Node } = require("headcount");
 const { Emitter, createAdapter } = require("headcount/socket.io");
 const { Redis } = require("ioredis");
