@@ -245,7 +245,7 @@ static class LobbyTests
     public static void AnAwardIsRepeatedAfterTemporaryErrorsUntilCommandTimeout(Fixture test)
     {
         var replies = new Queue<string>(["-TRYAGAIN later", "-ERR the outcome is unknown", ":7", "-ERR the outcome is unknown"]);
-        using var node = new MockNode("0.1.6", _ => replies.TryDequeue(out var reply) ? reply : "-TRYAGAIN later");
+        using var node = new MockNode(_ => replies.TryDequeue(out var reply) ? reply : "-TRYAGAIN later");
         var wins = test.Client(new() { NodeTimeout = Fixture.Timeout }, [node.Address]).Leaderboard("wins");
         Equal(test.Wait(wins.Award("ann", "m1", 7)), 7);
         Equal(test.Errors.Count, 0);
@@ -253,17 +253,5 @@ static class LobbyTests
         wins = test.Client(options, [node.Address]).Leaderboard("wins");
         Equal(test.Fails(wins.Award("ann", "m2", 7)).Kind, ErrorKind.OutcomeUnknown);
         Equal(test.Fails(wins.Award("ann", "m3", 7)).Code, "TRYAGAIN");
-    }
-
-    public static void AnOlderNodeIsNamedAsTheCause(Fixture test)
-    {
-        using var node = new MockNode("0.1.5", command => command[0] == "AWARD"
-            ? "-ERR unknown command 'AWARD'"
-            : $"*3\r\n+{command[0].ToLowerInvariant()}\r\n+{command[1]}\r\n:1");
-        var client = test.Client(new() { NodeTimeout = Fixture.Timeout }, [node.Address]);
-        client.Matchmaking("arena").Follow("ann", _ => { });
-        test.UntilError("Follow needs release 0.1.6");
-        test.Fails(client.Leaderboard("wins").Award("ann", "m1", 1));
-        test.UntilError("AWARD needs release 0.1.6");
     }
 }

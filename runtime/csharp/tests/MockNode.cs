@@ -1,14 +1,14 @@
 using System.Net.Sockets;
 using System.Text;
 
-/// <summary>A healthy node of some release, whose other replies a test chooses. Arguments cannot contain line breaks.</summary>
+/// <summary>A healthy node, whose other replies a test chooses. Arguments cannot contain line breaks.</summary>
 sealed class MockNode : IDisposable
 {
     private readonly Socket listener = Fixture.Listen();
 
-    public MockNode(string release, Func<string[], string> reply)
+    public MockNode(Func<string[], string> reply)
     {
-        var info = $"role:master\r\nheadcount_version:{release}\r\nheadcount_nodes_up:1\r\nheadcount_nodes_down:0";
+        var info = "role:master\r\nheadcount_nodes_up:1\r\nheadcount_nodes_down:0";
         string Answer(string[] command) => command[0] switch
         {
             "PING" => "+PONG",

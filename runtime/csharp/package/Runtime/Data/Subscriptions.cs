@@ -34,7 +34,7 @@ namespace Headcount
                 throw new ArgumentNullException(nameof(handler));
             if (handlers.ContainsKey(channel))
                 throw new InvalidOperationException($"The channel \"{channel}\" has a handler. Unsubscribe first.");
-            handlers[channel] = Listen(channel, (message, post) => post(() => handler(message)), _ => onSubscribed(channel));
+            handlers[channel] = Listen(channel, (message, post) => post(() => handler(message)), () => onSubscribed(channel));
         });
 
         public void Remove(string channel) => Change(() =>
@@ -46,7 +46,7 @@ namespace Headcount
         /// <param name="channel">The channel, which may have other listeners.</param>
         /// <param name="receive">Runs on the reading thread, and posts what is to run in a poll.</param>
         /// <param name="onConfirmed">Runs in a poll, each time that a node has confirmed the subscription.</param>
-        public Listener Listen(string channel, Action<Reply, Action<Action>> receive, Action<Session>? onConfirmed = null)
+        public Listener Listen(string channel, Action<Reply, Action<Action>> receive, Action? onConfirmed = null)
         {
             var listener = new Listener(this, AsReceived(channel), receive, onConfirmed);
             Change(() =>
@@ -125,7 +125,7 @@ namespace Headcount
                             if (type == "message")
                                 listener.Receive(reply.Items[2]);
                             else
-                                listener.Confirm(connection.Session);
+                                listener.Confirm();
                         }
                         Events.Post(() => room.Release());
                     }
@@ -143,10 +143,10 @@ namespace Headcount
         {
             private readonly Subscriptions owner;
             private readonly Action<Reply, Action<Action>> receive;
-            private readonly Action<Session>? onConfirmed;
+            private readonly Action? onConfirmed;
             private volatile bool isDisposed;
 
-            public Listener(Subscriptions owner, string channel, Action<Reply, Action<Action>> receive, Action<Session>? onConfirmed) =>
+            public Listener(Subscriptions owner, string channel, Action<Reply, Action<Action>> receive, Action? onConfirmed) =>
                 (this.owner, Channel, this.receive, this.onConfirmed) = (owner, channel, receive, onConfirmed);
 
             public string Channel { get; }
@@ -164,7 +164,7 @@ namespace Headcount
                 }
             }
 
-            public void Confirm(Session session) => Post(() => onConfirmed?.Invoke(session));
+            public void Confirm() => Post(() => onConfirmed?.Invoke());
 
             private void Post(Action action) => owner.Events.Post(() =>
             {

@@ -83,12 +83,7 @@ namespace Headcount
                 latest = message.Text;
                 post(() => onStatus(status));
             }
-            void CheckRelease(Session session)
-            {
-                if (!session.HasStatusChannels)
-                    events.Report(new HeadcountException(ErrorKind.Refused, $"Follow needs release 0.1.6. Upgrade the node {session.Address}."));
-            }
-            return subscriptions.Listen(StatusChannel(player), Receive, CheckRelease);
+            return subscriptions.Listen(StatusChannel(player), Receive);
         }
 
         private string StatusChannel(string player) => $"headcount:match-status:{kind.Replace("%", "%25").Replace(":", "%3A")}:{player}";

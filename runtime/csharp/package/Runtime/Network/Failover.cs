@@ -164,8 +164,6 @@ namespace Headcount
                 ?? throw new IOException("it is not a headcount node");
             if (Field("role") != "master")
                 throw new IOException("it cannot serve; run `headcount doctor`");
-            connection.Session.HasStatusChannels =
-                !Version.TryParse(Field("headcount_version"), out var release) || release >= new Version(0, 1, 6);
             return (int.Parse(Field("headcount_nodes_up")), int.Parse(Field("headcount_nodes_down")));
         }
 

@@ -19,8 +19,6 @@ namespace Headcount
 
         public string Host { get; }
         public IPEndPoint Address { get; }
-        /// <summary>An older node accepts a subscription to a player's status, but sends nothing.</summary>
-        public bool HasStatusChannels { get; set; }
         public CancellationToken Ended => ended.Token;
 
         /// <summary>Returns the first reason. Later errors only result from closing the connections.</summary>

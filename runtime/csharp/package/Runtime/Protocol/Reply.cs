@@ -49,12 +49,7 @@ namespace Headcount
 
         internal Reply OrThrow(string command) => IsError ? throw ToException(command) : this;
 
-        internal HeadcountException ToException(string command)
-        {
-            var isTooOld = command is "AWARD" or "MATCH EXTEND" or "PRESENCEOF" or "PRESENCECOUNT"
-                && Text!.StartsWith("ERR unknown", StringComparison.Ordinal);
-            var message = isTooOld ? $"{command} needs release 0.1.6. Upgrade the nodes." : $"{command} failed: {Text}";
-            return new HeadcountException(IsOutcomeUnknown ? ErrorKind.OutcomeUnknown : ErrorKind.Refused, message, Code);
-        }
+        internal HeadcountException ToException(string command) =>
+            new(IsOutcomeUnknown ? ErrorKind.OutcomeUnknown : ErrorKind.Refused, $"{command} failed: {Text}", Code);
     }
 }
