@@ -21,18 +21,17 @@ function percentileCells(now, before) {
   });
 }
 
-/** One row for each node. Older releases report no latency. */
+/** One row for each node. */
 export function latencyRows(answers) {
   const at = performance.now();
-  const reporting = answers.filter(([, { latency }]) => latency);
   polls = polls.filter((poll) => at - poll.at < WINDOW_MS);
-  for (const [name, { latency }] of reporting) {
+  for (const [name, { latency }] of answers) {
     // A restarted node's histograms start from zero.
     const isAhead = ({ byNode }) => HISTOGRAMS.some((which) => byNode.get(name)?.[which].count > latency[which].count);
     if (polls.some(isAhead)) polls.forEach(({ byNode }) => byNode.delete(name));
   }
-  polls.push({ at, byNode: new Map(reporting.map(([name, { latency }]) => [name, latency])) });
-  return reporting.map(([name, { latency, stats }]) => {
+  polls.push({ at, byNode: new Map(answers.map(([name, { latency }]) => [name, latency])) });
+  return answers.map(([name, { latency, stats }]) => {
     const before = polls.find(({ byNode }) => byNode.has(name)).byNode.get(name);
     return row(
       element("td", name),

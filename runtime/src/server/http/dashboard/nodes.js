@@ -30,14 +30,13 @@ function memberRow(member, response, isUp) {
   );
 }
 
-/** How far a node is behind its peers. Older releases do not report it. */
+/** How far a node is behind its peers. */
 function lagCell({ conditions, stats }) {
   const lag = stats.presence.replication_lag_seconds;
-  const text = lag === undefined ? "" : lag ? time(lag) : "< 1 s";
-  return element("td", text, conditions?.includes("lagging") ? "bad number" : "number");
+  return element("td", lag ? time(lag) : "< 1 s", conditions.includes("lagging") ? "bad number" : "number");
 }
 
-/** The size of a node's file, or how far it is behind. Older releases report neither. */
+/** The size of a node's file, or how far it is behind. */
 function diskCell(answer) {
   const { disk_bytes: size, disk_behind_seconds: behind } = answer.stats.presence;
   return hasFailingDisk(answer) ? element("td", `${time(behind)} behind`, "bad number") : element("td", size ? bytes(size) : "", "number");
@@ -64,22 +63,22 @@ function loadRows(answers) {
       number(presence.open_calls),
       rate("calls_to_try_again"),
       number(cluster.clients),
-      number(presence.resp_connections ?? 0),
+      number(presence.resp_connections),
     ].map((text) => element("td", text, "number")), diskCell(answer));
   });
   lastSample = { at, counts };
   return rows;
 }
 
-/** One row for each kind of actor on each host. Older releases report none. */
+/** One row for each kind of actor on each host. */
 function actorRows(answers) {
-  const hosted = answers.flatMap(([name, answer]) => Object.entries(answer.actors ?? {}).map(([kind, stats]) => ({ kind, name, stats })));
+  const hosted = answers.flatMap(([name, answer]) => Object.entries(answer.actors).map(([kind, stats]) => ({ kind, name, stats })));
   // Every node reports the failed actors of the cluster, and has a matchmaker kind for each kind that it hosts.
-  const isShown = ({ kind, stats }) => stats.actors + (stats.asleep ?? 0) + stats.restarts + stats.dropped + stats.unreadable > 0 || !(stats.failed || kind.endsWith("%pools"));
+  const isShown = ({ kind, stats }) => stats.actors + stats.asleep + stats.restarts + stats.dropped + stats.unreadable > 0 || !(stats.failed || kind.endsWith("%pools"));
   return hosted.filter(isShown).sort((a, b) => a.kind.localeCompare(b.kind)).map(({ kind, name, stats }) => row(
     element("td", kind, "text"),
     element("td", name),
-    ...[stats.actors, stats.asleep ?? 0, stats.queued].map((count) => element("td", number(count), "number")),
+    ...[stats.actors, stats.asleep, stats.queued].map((count) => element("td", number(count), "number")),
     ...[stats.dropped, stats.slow_handlers, stats.restarts, stats.unreadable].map((count) => element("td", number(count), count ? "bad number" : "number")),
   ));
 }
@@ -101,7 +100,7 @@ function showActors(answers, own) {
 
 /** Each node that uses a kind reports the servers of the whole cluster. */
 function showServers(answers) {
-  const kinds = new Map(answers.flatMap(([, answer]) => Object.entries(answer.servers ?? {})));
+  const kinds = new Map(answers.flatMap(([, answer]) => Object.entries(answer.servers)));
   byId("servers-section").hidden = !kinds.size;
   updateTable("servers", [...kinds].sort(([a], [b]) => a.localeCompare(b)).map(([kind, stats]) => row(
     element("td", kind, "text"),
@@ -113,7 +112,7 @@ function showServers(answers) {
 function busiest(answers, which) {
   const rates = new Map();
   for (const [, answer] of answers) {
-    for (const { name, per_second: rate } of answer[which] ?? []) rates.set(name, (rates.get(name) ?? 0) + rate);
+    for (const { name, per_second: rate } of answer[which]) rates.set(name, (rates.get(name) ?? 0) + rate);
   }
   return [...rates].sort(([, a], [, b]) => b - a).slice(0, 10);
 }

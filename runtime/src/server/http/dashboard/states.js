@@ -52,10 +52,10 @@ function statesOf({ state, link }, { answer, error } = {}, members) {
   const has = (condition) => conditionsOf(answer).includes(condition);
   const applies = {
     "not serving": answer?.can_serve === false && !has("joining") && !has("leaving"),
-    alone: members.filter((other) => other.state === "up").length === 1 && answer?.fleet_size !== 1,
+    alone: members.filter((other) => other.state === "up").length === 1 && answer?.cluster_size !== 1,
     "out of reach": link === "out of reach" || answer?.stats.cluster.is_out_of_reach,
     "no link": link === "no link",
-    "no answer": link === "linked" && error && !error.startsWith("it is older"),
+    "no answer": link === "linked" && error && !error.includes("built without"),
     "no majority": has("no_majority"),
     "no primary": has("no_primary"),
     "stalled log": has("log_stalled"),
@@ -74,11 +74,11 @@ function statesOf({ state, link }, { answer, error } = {}, members) {
     "expiring certificate": has("certificate_expiring"),
     leaving: has("leaving"),
     "failing disk": hasFailingDisk(answer),
-    waiting: answer?.waits_for_fleet,
+    waiting: answer?.waits_for_quorum,
     "lacks links": troubles.includes("no link") || troubles.includes("silent"),
     refusing: (answer?.refused_seconds_ago ?? Infinity) < RECENT_REFUSAL_SECONDS,
     "no UDP": troubles.includes("no UDP"),
-    joining: answer && !answer.is_ready && !answer.waits_for_fleet,
+    joining: answer && !answer.is_ready && !answer.waits_for_quorum,
   };
   return Object.keys(PHRASES).filter((name) => applies[name]);
 }
@@ -91,7 +91,7 @@ export const worstFirst = (a, b) => rank(a) - rank(b);
 
 /** Summarizes the cluster's health, problems first. `own` is the answer of the node that serves this page. */
 export function headline(nodes, own) {
-  const clusterSize = own?.fleet_size ?? 0;
+  const clusterSize = own?.cluster_size ?? 0;
   const troubles = Object.entries(PHRASES).flatMap(([state, [one, several]]) => {
     const names = nodes.filter(({ states }) => states.includes(state)).map(({ name }) => name);
     if (!names.length) return [];
