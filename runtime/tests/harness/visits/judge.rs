@@ -53,15 +53,12 @@ impl Timeline<'_> {
             return Ok(());
         }
         let Plan {
-            linger,
-            survives_crash,
+            window,
             is_exclusive,
             after,
             ..
         } = self.plan;
-        let options = format!(
-            "{linger:?}, window: {survives_crash}, exclusive: {is_exclusive}, after {after:?}"
-        );
+        let options = format!("window {window:?}, exclusive: {is_exclusive}, after {after:?}");
         let History {
             sessions,
             kicks,
@@ -268,7 +265,7 @@ impl Timeline<'_> {
         let times = (0..).map(|step| absent_since + delay + f64::from(step) * 0.2);
         let is_early = (times.take_while(|it| *it <= event.at))
             .any(|it| self.must_list_player(event.player, event.server, (it, it)));
-        let is_sure = !self.is_disturbed(absent_since - self.linger() - cleanup, event.at);
+        let is_sure = !self.is_disturbed(absent_since - self.window() - cleanup, event.at);
         require(!is_early || !is_sure, "an event is early")?;
         let now = (event.at, event.at);
         require(
@@ -317,10 +314,10 @@ impl Timeline<'_> {
                 let noticed = self.known_by(at + detection);
                 is_within(
                     at,
-                    if self.plan.survives_crash {
-                        noticed
-                    } else {
+                    if self.plan.window.is_zero() {
                         self.handled_by(noticed)
+                    } else {
+                        noticed
                     },
                 )
             });
@@ -356,7 +353,7 @@ impl Timeline<'_> {
         };
         let Some((tab, version)) = event.meta else {
             let is_lost = event.cause != Cause::Dropped
-                && (is_in_outage || is_at_crash && !self.plan.survives_crash);
+                && (is_in_outage || is_at_crash && self.plan.window.is_zero());
             let mut full = self.incidents(IncidentKind::FullMemory);
             return is_explained
                 && (is_lost || full.any(|it| it.from <= event.at && event.since <= it.to + delay));

@@ -25,10 +25,8 @@ pub enum Backend {
 pub struct Plan {
     /// The number of servers.
     pub servers: usize,
-    /// For how long a session is away.
-    pub(super) linger: Duration,
-    /// Whether that is a reconnect window.
-    pub(super) survives_crash: bool,
+    /// The reconnect window, which may be zero.
+    pub(super) window: Duration,
     pub(super) is_exclusive: bool,
     pub(super) seats: Option<usize>,
     pub(super) after: Duration,
@@ -91,16 +89,20 @@ impl Plan {
     /// Every fourth seed has no fault, and the next one only deploys.
     pub fn new(seed: u64, backend: Backend) -> Self {
         let mut dice = SmallRng::seed_from_u64(seed);
-        let (length, lingers, delays): (_, &[u64], &[u64]) = match backend {
+        let (length, windows, delays): (_, &[u64], &[u64]) = match backend {
             Backend::Cluster => (80, &[0, 4, 12, 12], &[1, 3, 25]),
             Backend::Redis => (24, &[0, 3, 7, 7], &[1, 2]),
         };
         let mut choose = |all: &[u64]| Duration::from_secs(*all.choose(&mut dice).unwrap());
-        let (linger, after) = (choose(lingers), choose(delays));
+        let (window, after) = (choose(windows), choose(delays));
+        let servers = dice.random_range(3..=4);
+        if !window.is_zero() {
+            // Without this draw, these seeds would have other visits and faults.
+            _ = dice.random_ratio(3, 4);
+        }
         let mut plan = Self {
-            servers: dice.random_range(3..=4),
-            linger,
-            survives_crash: !linger.is_zero() && dice.random_ratio(3, 4),
+            servers,
+            window,
             is_exclusive: dice.random_ratio(1, 3),
             seats: dice.random_ratio(2, 3).then_some(3),
             after,
@@ -132,7 +134,7 @@ impl Plan {
 
     /// How long after the last tab or fault every event has arrived.
     pub fn tail(&self) -> Duration {
-        self.linger + self.after + Duration::from_secs(24)
+        self.window + self.after + Duration::from_secs(24)
     }
 
     /// Tabs overlap, follow each other as in a reload, or lie so far apart that an event is due.
@@ -164,7 +166,7 @@ impl Plan {
                 1 | 2 => at + closes_at.saturating_sub(at) / 2,
                 3 => closes_at,
                 4 | 5 => closes_at + between(dice, 0, 6_000),
-                _ => closes_at + self.linger + self.after + between(dice, 0, 12_000),
+                _ => closes_at + self.window + self.after + between(dice, 0, 12_000),
             };
         }
     }

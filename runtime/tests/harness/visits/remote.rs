@@ -22,13 +22,8 @@ impl Plan {
         let kicks = (self.kicks.iter().enumerate()).filter(|(_, it)| it.server == server);
         let kicks = kicks.map(|(id, it)| format!("[{id},{},{}]", it.player, it.at.as_secs_f64()));
         format!(
-            r#"{{"options":{{"{}":{},"exclusive":{}}},"seats":{},"after":{},"tabs":[{}],"kicks":[{}]}}"#,
-            if self.survives_crash {
-                "reconnectWindow"
-            } else {
-                "linger"
-            },
-            self.linger.as_millis(),
+            r#"{{"options":{{"reconnectWindow":{},"exclusive":{}}},"seats":{},"after":{},"tabs":[{}],"kicks":[{}]}}"#,
+            self.window.as_millis(),
             self.is_exclusive,
             self.seats.unwrap_or(0),
             self.after.as_millis(),

@@ -70,11 +70,7 @@ impl Clock {
 
 fn table(node: &AnyNode, plan: &Plan) -> Roster<Meta> {
     let table = node.roster(ROSTER).report_offline();
-    let table = if plan.survives_crash {
-        table.reconnect_window(plan.linger)
-    } else {
-        table.linger(plan.linger)
-    };
+    let table = table.reconnect_window(plan.window);
     if plan.is_exclusive {
         table.exclusive()
     } else {

@@ -53,16 +53,8 @@ impl<'a> Timeline<'a> {
         }
     }
 
-    pub(super) fn linger(&self) -> f64 {
-        self.plan.linger.as_secs_f64()
-    }
-
     pub(super) fn window(&self) -> f64 {
-        if self.plan.survives_crash {
-            self.linger()
-        } else {
-            0.0
-        }
+        self.plan.window.as_secs_f64()
     }
 
     pub(super) fn sessions_of(&self, player: usize) -> impl Iterator<Item = &Session> {
@@ -157,13 +149,13 @@ impl<'a> Timeline<'a> {
         let stopped = match session.stop {
             Some(Stop::Quit(call)) => at(call.called, 0.0),
             Some(Stop::Dropped(time) | Stop::Notified(time, DisconnectReason::NodeStopped)) => {
-                at(time, self.linger())
+                at(time, self.window())
             }
             Some(Stop::Notified(time, _)) => at(time, 0.0),
             None => match (session.login.returned, leave) {
                 (Some(time), _) if !session.login.has_succeeded => at(time, 0.0),
                 (_, Some(leave)) if crash.is_none_or(|it| leave.from < it) => {
-                    at(leave.from, self.linger())
+                    at(leave.from, self.window())
                 }
                 (_, _) => return crash.map(by_crash),
             },
@@ -187,15 +179,6 @@ impl<'a> Timeline<'a> {
             earliest, away_for, ..
         }) = self.disconnect(session)
         {
-            // A crash can lose the drop, and an outage makes `linger` end at once.
-            let crash = self.crash_of(session.server, earliest);
-            let is_unsure = crash.is_some_and(|it| it <= self.known_by(earliest))
-                || self.is_disturbed(earliest, earliest + self.bounds.delay);
-            let away_for = if is_unsure {
-                away_for.min(self.window())
-            } else {
-                away_for
-            };
             end = end.min(earliest + away_for);
             let quits = self.others(session).filter_map(|it| match it.stop {
                 Some(Stop::Quit(call)) => Some(call),
@@ -306,11 +289,7 @@ impl<'a> Timeline<'a> {
             // A server that has missed the session's end may take it for that of a lost server.
             let is_unsure = self.is_disturbed(earliest, known + away_for + cleanup)
                 || !session.login.has_succeeded;
-            let away_for = if is_unsure {
-                away_for.max(self.window())
-            } else {
-                away_for
-            };
+            let away_for = if is_unsure { self.window() } else { away_for };
             end = if away_for > 0.0 {
                 self.known_by(known + away_for + cleanup)
             } else {
@@ -340,7 +319,7 @@ impl<'a> Timeline<'a> {
             end = known.filter(is_sure).map_or(end, |it| it.min(end));
         }
         let has_left =
-            disconnect.filter(|_| session.stop.is_some() && is_alive(end) && self.linger() > 0.0);
+            disconnect.filter(|_| session.stop.is_some() && is_alive(end) && self.window() > 0.0);
         for other in self.others(session) {
             let is_later =
                 has_left.is_some_and(|it| self.known_by(it.latest) <= other.login.called);

@@ -1,4 +1,4 @@
-//! The driver of the checker of visits on a real Redis, with the released ACL and a lease of a second.
+//! The driver of the checker of visits on a real Redis, with the minimal ACL and a lease of a second.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -15,7 +15,6 @@ use tokio::time::{sleep, timeout};
 
 use crate::proxy::Proxy;
 use crate::redis_server::Server;
-use crate::released_acl::ACL;
 
 const LEASE: Duration = Duration::from_secs(1);
 
@@ -42,7 +41,7 @@ struct Driver {
 
 impl Driver {
     async fn start(plan: Arc<Plan>) -> Self {
-        let (redis, options) = Server::with_acl(ACL).await;
+        let (redis, options) = Server::with_minimal_acl().await;
         #[allow(clippy::disallowed_methods)] // Redis runs on this machine's clock
         let clock = Clock::new(Duration::ZERO, SystemTime::now());
         let mut driver = Self {

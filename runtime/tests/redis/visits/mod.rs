@@ -64,8 +64,8 @@ async fn a_crashed_server_s_seats_last_for_their_window_and_only_those_events_ha
             .await
             .unwrap(),
         table(&crashed)
-            .linger(LONG)
-            .track("linger", &3)
+            .reconnect_window(Duration::ZERO)
+            .track("no window", &3)
             .await
             .unwrap(),
     ];
@@ -76,7 +76,7 @@ async fn a_crashed_server_s_seats_last_for_their_window_and_only_those_events_ha
     let mut reported = [handle(&mut events).await, handle(&mut events).await];
     reported.sort_by_key(|it| it.2);
     let gone = |player: &str, meta| (player.to_owned(), Cause::ServerGone, meta);
-    assert_eq!(reported, [gone("linger", None), gone("window", Some(2))]);
+    assert_eq!(reported, [gone("no window", None), gone("window", Some(2))]);
     until_away(&table, "kept", &[true]).await;
     assert!(table.try_track("other", &0, 1).await.unwrap().is_none());
     let _seat = table.try_track("kept", &4, 1).await.unwrap().unwrap();
@@ -174,12 +174,12 @@ async fn a_full_redis_keeps_seats_executes_kicks_and_reports_players_without_the
 
 #[macro_harness::needs_redis]
 #[tokio::test]
-async fn a_leave_fails_if_redis_refuses_to_let_a_session_linger() {
+async fn a_leave_fails_if_redis_refuses_to_mark_a_session_as_away() {
     let (server, options) = Server::with_minimal_acl().await;
     let node = start("a", options).await;
     let _ann = node
         .roster::<u32>("table")
-        .linger(LONG)
+        .reconnect_window(LONG)
         .track("ann", &1)
         .await
         .unwrap();
@@ -188,7 +188,7 @@ async fn a_leave_fails_if_redis_refuses_to_let_a_session_linger() {
         .await;
     let error = node.leave().await.unwrap_err().to_string();
     assert!(
-        error.contains("has not confirmed that 1 sessions linger"),
+        error.contains("has not confirmed that 1 sessions"),
         "{error}"
     );
 }

@@ -693,18 +693,16 @@ fn awards_on_both_sides_of_a_partition_are_reported_once() {
 }
 
 #[test]
-fn empty_accounts_players_and_match_ids_are_refused() {
+fn empty_players_and_match_ids_are_refused() {
     run_alone(|world| {
         let task = spawn(world, "n0", async |node| {
             let wins = node.leaderboard("wins").await.unwrap();
             [
-                node.players().login("", "idle").await.err(),
                 wins.award("", "m", 1).await.err(),
                 wins.keep_best("ann", "", 1.0).await.err(),
             ]
         });
-        let expected =
-            ["account", "player name", "match id"].map(|what| Some(Error::EmptyName { what }));
+        let expected = ["player name", "match id"].map(|what| Some(Error::EmptyName { what }));
         assert_eq!(wait_for_task(world, task), expected);
     });
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actix::prelude::*;
-use headcount::roster::{Follower, List, Update, Updates};
+use headcount::roster::{Follower, Guard, List, Update, Updates};
 use headcount::service::{PresenceService, Subscribe, Track, WatchPresenceCounts, WatchPresences};
 use headcount::tracking::{CountUpdate, CountUpdates, PresenceCount, PresenceDiffs};
 use headcount::{Bytes, Command, Diff, Event, ImmediatePresence, Presence as _, Reply, Tracked};
@@ -25,12 +25,14 @@ struct Server {
     seats: Vec<Tracked>,
     counts: (CountUpdates, BTreeMap<Bytes, PresenceCount>),
     first_room: (PresenceDiffs, usize),
-    /// Of the first room: without a delay, and with one.
+    /// Of the first two rooms.
     rosters: [RosterStreams; 2],
-    friend_to_toggle: Option<&'static str>,
+    /// The sessions in the second room that have a reconnect window.
+    guards: BTreeMap<&'static str, Guard<u8>>,
+    player_to_toggle: Option<&'static str>,
 }
 
-const LEAVE_DELAY_SECONDS: u64 = 3;
+const WINDOW_SECONDS: u64 = 3;
 
 /// The streams of a roster and of its count, each with what a browser would show.
 struct RosterStreams {
@@ -41,17 +43,17 @@ struct RosterStreams {
 }
 
 impl RosterStreams {
-    fn new(world: &mut World, node: &str, delay_seconds: u64) -> Self {
-        let (roster, delay) = (world.node(node).roster(ROOMS[0]), secs(delay_seconds));
-        let count = world.node(node).immediate().watch_presence_counts(ROOMS[0]);
+    fn new(world: &mut World, node: &str, room: &str) -> Self {
+        let roster = world.node(node).roster(room);
+        let count = world.node(node).immediate().watch_presence_counts(room);
         let (all, friends) = world.on(node, async move |_| {
             (roster.watch().await, roster.follow(&PLAYERS[..2]).await)
         });
         Self {
-            all: (all.unwrap().delay_leaves(delay), List::new()),
-            friends: (friends.unwrap().delay_leaves(delay), List::new()),
+            all: (all.unwrap(), List::new()),
+            friends: (friends.unwrap(), List::new()),
             followed: PLAYERS[..2].iter().copied().collect(),
-            count: (count.unwrap().delay_leaves(delay), 0),
+            count: (count.unwrap(), 0),
         }
     }
 
@@ -64,8 +66,8 @@ impl RosterStreams {
         }
     }
 
-    /// Each stream must show everyone in `list`. Only if it `may_lag` can it show others too.
-    fn compare(&mut self, list: &List<u8>, may_lag: bool) {
+    /// Each stream must show exactly the players in `list`.
+    fn compare(&mut self, list: &List<u8>) {
         while let Ok(update) = self.all.0.try_recv() {
             apply(&mut self.all.1, update);
         }
@@ -75,18 +77,11 @@ impl RosterStreams {
         while let Ok(update) = self.count.0.try_recv() {
             self.count.1 = update.counts.first().map_or(0, |it| it.players);
         }
-        let (mut all, mut friends) = (self.all.1.clone(), self.friends.1.clone());
-        assert!(friends.keys().all(|it| self.followed.contains(&**it)));
-        if may_lag {
-            assert!(self.count.1 >= list.len());
-            all.retain(|key, _| list.contains_key(key));
-            friends.retain(|key, _| list.contains_key(key));
-        } else {
-            assert_eq!(self.count.1, list.len());
-        }
-        assert_eq!(all, *list);
-        all.retain(|key, _| self.followed.contains(&**key));
-        assert_eq!(friends, all);
+        assert_eq!(self.count.1, list.len());
+        assert_eq!(self.all.1, *list);
+        let mut friends = list.clone();
+        friends.retain(|key, _| self.followed.contains(&**key));
+        assert_eq!(self.friends.1, friends);
     }
 }
 
@@ -102,8 +97,9 @@ impl Server {
     fn new(world: &mut World, node: &str) -> Self {
         let presence = world.node(node).immediate();
         Self {
-            rosters: [0, LEAVE_DELAY_SECONDS].map(|it| RosterStreams::new(world, node, it)),
-            friend_to_toggle: None,
+            rosters: [ROOMS[0], ROOMS[1]].map(|it| RosterStreams::new(world, node, it)),
+            guards: BTreeMap::new(),
+            player_to_toggle: None,
             seats: Vec::new(),
             counts: (
                 presence.watch_presence_counts("room:").unwrap(),
@@ -114,16 +110,21 @@ impl Server {
         }
     }
 
-    /// Polls the rosters' streams on their node, where a delay passes in virtual time.
-    fn compare_rosters(mut self, world: &mut World, node: &str, may_lag: bool) -> Self {
-        let roster = world.node(node).roster(ROOMS[0]);
+    /// Runs on the server's node, where a window passes in virtual time.
+    fn compare_rosters(mut self, world: &mut World, node: &str) -> Self {
+        let rosters = [ROOMS[0], ROOMS[1]].map(|it| world.node(node).roster(it));
+        let with_window = rosters[1].clone().reconnect_window(secs(WINDOW_SECONDS));
         world.on(node, async move |_| {
-            if let Some(player) = self.friend_to_toggle.take() {
+            if let Some(player) = self.player_to_toggle.take() {
                 (self.rosters.iter_mut()).for_each(|it| it.toggle_friend(player));
+                if self.guards.remove(player).is_none() {
+                    let guard = with_window.track(player, &0).await.unwrap();
+                    self.guards.insert(player, guard);
+                }
             }
-            let list = roster.list().await.unwrap();
-            self.rosters[0].compare(&list, false);
-            self.rosters[1].compare(&list, may_lag);
+            for (streams, roster) in self.rosters.iter_mut().zip(rosters) {
+                streams.compare(&roster.list().await.unwrap());
+            }
             self
         })
     }
@@ -186,9 +187,8 @@ impl Server {
 
 type Servers = BTreeMap<&'static str, Server>;
 
-fn compare_rosters(world: &mut World, servers: Servers, may_lag: bool) -> Servers {
-    let compare =
-        |(node, server): (_, Server)| (node, server.compare_rosters(world, node, may_lag));
+fn compare_rosters(world: &mut World, servers: Servers) -> Servers {
+    let compare = |(node, server): (_, Server)| (node, server.compare_rosters(world, node));
     servers.into_iter().map(compare).collect()
 }
 
@@ -209,7 +209,7 @@ fn every_query_agrees_with_the_full_list_under_random_faults() {
                         if let Some(seat) = server.seats.choose(&mut random) {
                             seat.set_meta(random.random_range(0..3)).unwrap();
                         }
-                        server.friend_to_toggle = PLAYERS.choose(&mut random).copied();
+                        server.player_to_toggle = PLAYERS.choose(&mut random).copied();
                         let (room, player) =
                             (ROOMS.choose(&mut random), PLAYERS.choose(&mut random));
                         server.seats.push(
@@ -240,16 +240,18 @@ fn every_query_agrees_with_the_full_list_under_random_faults() {
                         for server in servers.values_mut() {
                             server.compare();
                         }
-                        servers = compare_rosters(world, servers, true);
+                        servers = compare_rosters(world, servers);
                     }
                 }
                 world.heal();
                 world.settle();
-                let seats: usize = servers.values().map(|it| it.seats.len()).sum();
+                let mut servers = compare_rosters(world, servers);
+                // A session of a lost server has its window from the detection.
+                world.run_for(secs(2 * WINDOW_SECONDS));
+                let sessions = |it: &Server| it.seats.len() + it.guards.len();
+                let seats: usize = servers.values().map(sessions).sum();
                 assert!(servers.values_mut().all(|server| server.compare() == seats));
-                let servers = compare_rosters(world, servers, true);
-                world.run_for(secs(LEAVE_DELAY_SECONDS + 1));
-                compare_rosters(world, servers, false);
+                compare_rosters(world, servers);
             });
     }
 }
@@ -331,8 +333,7 @@ fn a_service_delivers_to_recipients_and_keeps_the_order_of_unawaited_messages() 
             let counts = service.send(counts).await.unwrap().unwrap();
             expect("1").await;
             counts.cancel();
-            service
-                .do_send(WatchPresences::new("room", recorder.recipient()).delay_leaves(secs(5)));
+            service.do_send(WatchPresences::new("room", recorder.recipient()));
             expect(r#"[b"ann"] []"#).await;
             drop(seat);
             expect(r#"[] [b"ann"]"#).await;

@@ -1,5 +1,6 @@
 //! Logins: a second device replaces the first, and friends on any server see it.
 
+use headcount::{Node, Roster};
 use headcount_simulations::Client;
 use tokio::sync::oneshot;
 
@@ -14,25 +15,37 @@ pub(super) async fn play(client: &Client) {
     .await;
 }
 
+/// The metadata is a player's status.
+fn online(node: &Node) -> Roster<String> {
+    node.roster("online").exclusive()
+}
+
 async fn change_device(client: &Client) -> Result<(), CallError> {
     let status = format!("on phone {}", rand::random::<u32>());
-    let expected = Some(status.clone().into());
+    let expected = Some(status.clone());
     let (logged_in, first_login) = oneshot::channel::<()>();
     let desktop = call(client, async move |node| {
-        let session = node.players().login(ACCOUNT, "at her desk").await?;
+        let session = online(&node)
+            .track(ACCOUNT, &"at her desk".to_owned())
+            .await?;
         drop(logged_in);
         session.ended().await;
         Ok(())
     });
     let friend = call(client, async move |node| {
-        let mut changes = node.players().follow([ACCOUNT])?;
-        while changes.recv().await.expect("the node runs").status != expected {}
-        Ok(())
+        let mut updates = online(&node).follow([ACCOUNT]).await?;
+        loop {
+            let update = updates.recv().await.expect("the node runs");
+            let sessions = update.players.get(ACCOUNT).into_iter().flatten();
+            if sessions.map(|it| &it.meta).eq([&expected]) {
+                return Ok(());
+            }
+        }
     });
     let phone = async {
         _ = first_login.await;
         let session = call(client, async move |node| {
-            Ok(node.players().login(ACCOUNT, status).await?.ended().await)
+            Ok(online(&node).track(ACCOUNT, &status).await?.ended().await)
         });
         let reason = session.await?;
         Err(CallError::Failed(format!(

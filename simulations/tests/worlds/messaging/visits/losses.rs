@@ -284,11 +284,15 @@ fn a_login_and_a_kick_before_the_node_is_ready_take_effect() {
 }
 
 #[test]
-fn a_login_during_a_leave_fails_or_lingers() {
-    let lingering = |node: &Node| node.roster::<()>("online").linger(WINDOW).exclusive();
+fn a_login_during_a_leave_fails_or_keeps_its_seat() {
+    let online = |node: &Node| {
+        node.roster::<()>("online")
+            .reconnect_window(WINDOW)
+            .exclusive()
+    };
     let logging_in = move |server: Server| async move {
         server.shutdown_signal().await;
-        let online = lingering(server.node());
+        let online = online(server.node());
         let log_in = async |player: u64| {
             tokio::time::sleep(Duration::from_millis(5 * player)).await;
             let guard = online.track(player.to_string(), &()).await;
@@ -308,7 +312,7 @@ fn a_login_during_a_leave_fails_or_lingers() {
             world.start_all();
             world.leave(leaver);
             let observer = NODES.into_iter().find(|it| *it != leaver).unwrap();
-            let listed = on(world, observer, async move |it| lingering(&it).list().await).unwrap();
+            let listed = on(world, observer, async move |it| online(&it).list().await).unwrap();
             for player in with_state(|confirmed: &mut Vec<u64>| confirmed.clone()) {
                 assert!(
                     listed.contains_key(&player.to_string()),
@@ -407,23 +411,16 @@ fn a_stream_with_another_delay_warns_once() {
 }
 
 #[test]
-fn an_outnumbered_node_names_that_as_the_cause_and_says_which_sessions_its_leave_ends() {
+fn an_outnumbered_node_names_that_as_the_cause_of_missing_events() {
     cluster(0)
         .node(|it| handle_events(it, secs(1)))
         .run(|world| {
             world.start_all();
             let _kept = log_in(world, "n0", "ann");
-            let lingering = async |it: Node| table(&it).linger(WINDOW).track("bob", &1).await;
-            let _ended = on(world, "n0", lingering).unwrap();
             world.partition(&["n0"], &["n1", "n2"]);
             world.run_for(secs(48));
             assert_eq!(warnings_with("call `offline`"), [""; 0]);
             assert_eq!(warnings_with("cannot reach most nodes").len(), 1);
-            world.leave("n0");
-            assert_eq!(
-                warnings_with("leaving with 1 sessions that it could not make linger").len(),
-                1
-            );
         });
 }
 

@@ -19,7 +19,7 @@ use crate::tasks::{spawn, wait_for_task};
 const MAX_MEMORY_BYTES: usize = 1 << 20;
 const NODES: [&str; 3] = ["n0", "n1", "n2"];
 const SEATS: usize = 3;
-const LINGER: Duration = Duration::from_secs(6);
+const WINDOW: Duration = Duration::from_secs(6);
 const AFTER: Duration = Duration::from_secs(1);
 
 /// The time after which a session is gone whose server has stopped: its removal by another node, or the
@@ -62,7 +62,9 @@ fn seen<T>(access: impl FnOnce(&mut Seen) -> T) -> T {
 }
 
 fn table(node: &Node) -> Roster<()> {
-    node.roster("table").linger(LINGER).report_offline()
+    node.roster("table")
+        .reconnect_window(WINDOW)
+        .report_offline()
 }
 
 async fn serve(server: Server, acknowledges: bool) -> ServerResult {
@@ -243,7 +245,8 @@ fn a_heal_shows_no_quitter_and_reports_a_player_again_who_was_reported_too_early
                 .collect::<Vec<_>>()
         };
         assert_eq!(reported(), ["quitter", "stayer"]);
-        world.on("n0", async |_| drop(quitter));
+        let quit = world.on("n0", async |_| quitter.unwrap().end().await);
+        assert_eq!(quit, Ok(()));
         world.heal();
         for _ in 0..500 {
             world.step();
@@ -277,7 +280,7 @@ fn a_handler_that_answers_nothing_is_replaced() {
 }
 
 #[test]
-fn a_wrong_clock_ends_no_lingering_session_early() {
+fn a_wrong_clock_ends_no_window_early() {
     cluster(2, true).run(|world| {
         world.start_all();
         world.set_clock("n1", 600_000);
@@ -287,7 +290,7 @@ fn a_wrong_clock_ends_no_lingering_session_early() {
             let guard = sit(world, node, player, SEATS).unwrap();
             world.on(node, async |_| drop(guard));
         }
-        world.run_for(LINGER.saturating_sub(secs(1)));
+        world.run_for(WINDOW.saturating_sub(secs(1)));
         assert_eq!(seen(|it| it.gone.clone()), []);
     });
 }
@@ -313,9 +316,9 @@ fn twenty_thousand_players_of_a_crashed_server_are_reported_in_time() {
             let _crowd = wait_for_task(world, crowd).unwrap();
             world.settle();
             world.crash(server);
-            world.until("the crash is detected", CLEANUP, |_| seen(|it| !it.gone.is_empty()));
+            world.until("the window has ended", CLEANUP + WINDOW, |_| seen(|it| !it.gone.is_empty()));
             let took = world.until("all are reported", aim + AFTER, |_| seen(|it| it.events.len()) == PLAYERS);
-            println!("reported {took:?} after the detection, with a delay of {AFTER:?}; it was the handler: {is_handler}");
+            println!("reported {took:?} after the window, with a delay of {AFTER:?}; it was the handler: {is_handler}");
             world.run_for(secs(2));
             assert_eq!(seen(|it| it.events.len()), PLAYERS);
         });

@@ -34,7 +34,7 @@ fn calls() -> String {
     format!(
         "| longest call on a healthy server | when the fault begins or ends | in between |\n\
          |---|---|---|\n\
-         | `login`, `end`, `subscribe`, connecting a socket, joining a room | {at_onset} \
+         | an exclusive login, `end`, `subscribe`, connecting a socket, joining a room | {at_onset} \
          | {afterwards} after the first {onset}, or {sick_leader} if the sick server led a `majority` cluster |\n\
          | `track`, and requests and other room operations for healthy servers | {at_onset} \
          | {afterwards} after the first {onset} |\n\

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use headcount::players::PlayerSession;
+use futures::FutureExt as _;
 use headcount::rooms::Socket;
 use headcount::roster::Guard;
 use headcount_simulations::World;
@@ -20,7 +20,13 @@ const GHOSTS_HIDDEN_WITHIN: Duration = ms(11_000);
 pub(super) struct Login {
     began: Duration,
     ended: Duration,
-    session: PlayerSession,
+    session: Guard<()>,
+}
+
+impl Login {
+    fn is_current(&self) -> bool {
+        self.session.ended().now_or_never().is_none()
+    }
 }
 
 pub(super) fn start(round: Round) {
@@ -35,7 +41,7 @@ async fn change_device(host: &Host, round: Round) -> Option<()> {
     login(host, &account, Some(PromptPeers)).await?;
     on(round.neighbour(), async move |host| {
         login(host, &account, Some(PromptPeers)).await?;
-        let is_replaced = ledger(|it| !it.logins[&account][0].session.is_current());
+        let is_replaced = ledger(|it| !it.logins[&account][0].is_current());
         host.check(is_replaced, "login leaves the earlier session", &account);
         if round.calls_sick_node() {
             // The sick node may know of neither session.
@@ -50,8 +56,8 @@ async fn change_device(host: &Host, round: Round) -> Option<()> {
 
 /// Without `needs`, its delay is not judged.
 async fn login(host: &Host, account: &str, needs: Option<Needs>) -> Option<()> {
-    let (players, began) = (host.node.players(), host.now());
-    let login = players.login(account, "");
+    let (online, began) = (host.node.roster("online").exclusive(), host.now());
+    let login = online.track(account, &());
     let session = match needs {
         Some(needs) => host.call("login", needs, login).await?,
         None => login.await.ok()?,
@@ -68,7 +74,7 @@ async fn login(host: &Host, account: &str, needs: Option<Needs>) -> Option<()> {
 pub(super) fn check_logins() {
     ledger(|ledger| {
         for (account, logins) in &ledger.logins {
-            let current: Vec<_> = logins.iter().filter(|it| it.session.is_current()).collect();
+            let current: Vec<_> = logins.iter().filter(|it| it.is_current()).collect();
             let latest = logins.iter().map(|it| it.began).max().unwrap();
             if !matches!(current[..], [survivor] if survivor.ended >= latest) {
                 let detail = format!("{account} has {} sessions", current.len());
@@ -157,7 +163,7 @@ impl Residents {
     pub(super) fn disturb(&mut self, round: Round) {
         let socket = self.sockets.remove(&round.number).unwrap();
         spawn_on(round.caller(), async move |host| {
-            login(host, &round.name("resident"), Some(SickNode)).await
+            login(host, &round.name("resident"), Some(PromptPeers)).await
         });
         spawn_on(round.caller(), async move |host| {
             let kick = host.rooms.to(socket.id()).disconnect();

@@ -35,7 +35,7 @@ pub(super) const ROUND_TRIPS: [RoundTrips; 9] = [
         majority: 0,
     },
     RoundTrips {
-        label: "`login`, `end`, `subscribe`, an acknowledged write, a request, most room operations",
+        label: "an exclusive login, `end`, `subscribe`, an acknowledged write, a request, most room operations",
         calls: &[
             "Ack::All",
             "CONFIG SET",
