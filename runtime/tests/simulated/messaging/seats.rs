@@ -242,7 +242,7 @@ fn enter(
     })
 }
 
-/// Takes the table's lock on `n2`, as a node of release 0.1.7 does for an admission.
+/// Takes the table's lock on `n2`, which delays all admissions.
 fn lock_table(world: &mut World) -> Lock {
     let locking = spawn(world, "n2", async |node| {
         node.lock("headcount:seats:1:table").await

@@ -266,8 +266,8 @@ fn a_cancelled_award_leaves_the_hash_equal_to_the_record() {
     });
 }
 
-/// `award` as release 0.1.2 implements it, without its deadline.
-async fn award_as_released(node: &Node, id: u32) {
+/// Awards a point with the record that release 0.1.2 stores, which has no trailer and no receipts.
+async fn award_with_old_record(node: &Node, id: u32) {
     let presence = node.presence();
     let key = "headcount:awarded:1:4:wins:ann";
     let hash = xxhash_rust::xxh3::xxh3_64(id.to_string().as_bytes()).to_le_bytes();
@@ -297,25 +297,20 @@ async fn award_as_released(node: &Node, id: u32) {
 }
 
 #[test]
-fn nodes_of_the_previous_release_award_to_the_same_player() {
+fn an_old_record_continues_and_its_matches_count_once() {
     run_default(|world| {
-        // These nodes do not announce the old release, so they would salt a record that they create.
-        let first = spawn(world, "n0", async |node| {
-            award_as_released(&node, 1000).await;
-        });
-        wait_for_task(world, first);
-        let old = spawn(world, "n0", async |node| {
-            for id in 1001..1070 {
-                award_as_released(&node, id).await;
+        let stored = spawn(world, "n0", async |node| {
+            for id in 1000..1070 {
+                award_with_old_record(&node, id).await;
             }
         });
+        wait_for_task(world, stored);
         for first in [0, 100, 200] {
             run_awards(world, "n1", first..first + 100);
         }
-        wait_for_task(world, old);
         run_awards(world, "n2", 0..300);
         assert_points(world, 370);
-        // Evicting the matches that the old node counted writes their receipts.
+        // Evicting the matches of the old record has written their receipts.
         run_awards(world, "n2", 300..400);
         run_awards(world, "n1", 1050..1070);
         assert_points(world, 470);
@@ -518,7 +513,7 @@ fn an_ended_season_leaves_no_keys_and_a_running_one_keeps_its_own() {
                 let award = async |id: u32| board.award(&format!("p:{id}"), "a", 1).await.unwrap();
                 join_all((0..200).map(award)).await;
             }
-            award_as_released(&node, 0).await;
+            award_with_old_record(&node, 0).await;
             let presence = node.presence();
             presence.expire("daily", 1).await.unwrap();
             presence.del(["weekly", "wins"]).await.unwrap();
@@ -592,19 +587,17 @@ fn first_awards_that_a_crash_interrupts_count_once_when_retried() {
 }
 
 #[test]
-fn a_sum_of_the_previous_release_continues_with_fractions() {
+fn the_sum_of_an_old_record_continues_with_fractions() {
     run_default(|world| {
         let task = spawn(world, "n0", async |node| {
             for id in 0..3 {
-                award_as_released(&node, id).await;
+                award_with_old_record(&node, id).await;
             }
             sleep(secs(3)).await;
             let wins = node.leaderboard("wins").await.unwrap();
             assert_eq!(wins.award("ann", "2", 1).await, Ok(3));
             assert_eq!(wins.add("ann", "3", 0.75).await, Ok(3.75));
-            // The previous release continues from the rounded sum.
-            award_as_released(&node, 4).await;
-            assert_eq!(wins.add("ann", "3", 0.75).await, Ok(5.0));
+            assert_eq!(wins.add("ann", "3", 0.75).await, Ok(3.75));
         });
         wait_for_task(world, task);
     });

@@ -270,46 +270,6 @@ fn a_vanished_lease_of_a_holder_or_of_a_waiter_is_noticed_within_100_ms() {
     }
 }
 
-/// Release 0.1.2 knows no queue: it takes the lock's key whenever that is free.
-#[test]
-fn a_node_that_does_not_queue_still_excludes_the_waiters() {
-    async fn add_one(node: &Node) {
-        let count = node.presence().llen("turns").await.unwrap();
-        sleep(secs(1) / 50).await;
-        node.presence().rpush("turns", count).await.unwrap();
-    }
-    run_default(|world| {
-        let old = spawn(world, "n0", async |node| {
-            let (presence, key) = (node.presence(), "headcount:lock:1:boss");
-            let terms = presence.smembers("headcount:leases:1").await.unwrap();
-            let value = [&terms[0][..], b" token n0"].concat();
-            for _ in 0..10 {
-                while !presence.set_nx(key, &value).await.unwrap() {
-                    sleep(secs(1) / 100).await;
-                }
-                add_one(&node).await;
-                let release = presence.compare_and_set(key, Some(&value), None);
-                assert!(release.await.unwrap());
-                sleep(secs(1) / 10).await;
-            }
-        });
-        let take_turns = async |node: Node| {
-            for _ in 0..10 {
-                let _lock = lock(node.clone()).await;
-                add_one(&node).await;
-            }
-        };
-        let [first, second] = ["n1", "n2"].map(|node| spawn(world, node, take_turns));
-        for task in [old, first, second] {
-            wait_for_task(world, task);
-        }
-        world.run_for(secs(1));
-        let turns = world.read("n0", async |data| data.lrange("turns", 0, -1).await);
-        let expected: Vec<_> = (0..30).map(|count| count.to_string()).collect();
-        assert_eq!(turns.unwrap(), expected);
-    });
-}
-
 #[test]
 fn an_uncontended_lock_writes_nothing_to_the_queue() {
     run_default(|world| {

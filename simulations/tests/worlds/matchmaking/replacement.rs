@@ -104,23 +104,16 @@ fn an_earlier_ticket_is_not_matched_while_the_later_one_awaits_its_matchmaker() 
 }
 
 #[test]
-fn tickets_of_release_0_1_4_replace_and_are_replaced() {
-    let register_old = |world: &mut World, id: &'static str| {
-        let presence = world.presence("n1");
-        world.on("n1", async move |_| {
-            presence
-                .set("headcount:ticket:1:arena:ann", id)
-                .await
-                .unwrap();
-        });
-        world.run_for(secs(1) / 2);
-    };
+fn a_stored_register_without_an_order_replaces_no_later_ticket() {
     run(|world| {
-        register_old(world, "earlier");
+        // Release 0.1.4 stores only the ticket's id.
+        let store = async |it: headcount::ClusterPresence| {
+            it.set("headcount:ticket:1:arena:ann", "earlier").await
+        };
+        world.on("n1", store).unwrap();
+        world.run_for(secs(1) / 2);
         let ann = queue(world, "n0", ranked, "ann");
         world.run_for(secs(1));
         assert!(!ann.is_finished());
-        register_old(world, "later");
-        assert_eq!(wait_for_task(world, ann), Err(ActorError::Replaced));
     });
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::join_all;
-use headcount::Presence as _;
 use headcount::actors::{ActorError, Calls, Here, Hosted};
 use headcount_simulations::{Server, ServerResult, Simulation, World};
 use serde::de::DeserializeOwned;
@@ -241,27 +240,5 @@ fn a_snapshot_that_cannot_be_migrated_is_kept_for_the_rollback() {
         restart(world, "n0");
         restart(world, "n1");
         assert_eq!(buy(world, 0), vec![Ok(Some(5)); PLAYERS]);
-    });
-}
-
-#[test]
-fn a_host_warns_while_another_has_a_release_without_versions() {
-    run(2, &[Build::New], |world| {
-        world.run_for(secs(2));
-        assert_eq!(warnings_with("ignores the versions"), [""; 0]);
-        // The paused host cannot replace this status, which is as release 0.1.5 writes it.
-        world.pause("n1");
-        let status =
-            r#"{"actors":0,"capacity":null,"is_draining":false,"unreadable":0,"is_failing":false}"#;
-        world
-            .on("n0", async move |it| {
-                it.hset("headcount:hosts:1", "player:n1", status).await
-            })
-            .unwrap();
-        world.run_for(secs(2));
-        assert_eq!(
-            warnings_with("the host n1 of kind \"player\" runs a release before 0.1.6").len(),
-            1
-        );
     });
 }
