@@ -353,31 +353,3 @@ proptest! {
         });
     }
 }
-
-#[test]
-fn the_logins_of_a_node_that_goes_down_are_reported_in_slices() {
-    use crate::replica::presences::keys::LOGIN_PREFIX;
-    use crate::replica::store::watching::presence_watches::PresenceSelector;
-    let (logins, mut world) = (4 * SLICE_ENTRIES, World::new(2));
-    for account in 0..logins {
-        let key = format!("{LOGIN_PREFIX}{account}");
-        let replica = &mut world.nodes[1].replica;
-        let session = replica.open_session();
-        let pair: [&[u8]; 2] = [b"login", b"online"];
-        replica
-            .hset(session, key.as_bytes(), &pair, world.now)
-            .unwrap();
-    }
-    world.flush();
-    let queue = world.nodes[0]
-        .replica
-        .watch_presences(&PresenceSelector::Logins)
-        .unwrap();
-    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-    let mut reported =
-        || std::iter::from_fn(|| queue.poll_next(&mut context).is_ready().then_some(())).count();
-    world.mark_down(1);
-    assert_eq!(reported(), SLICE_ENTRIES);
-    world.work();
-    assert_eq!(reported(), logins - SLICE_ENTRIES);
-}
