@@ -261,6 +261,33 @@ fn a_reload_applies_to_open_connections() {
 }
 
 #[test]
+fn a_file_that_was_saved_on_windows_has_the_same_passwords() {
+    let text = "\u{feff}user a on >geheim-ü +@all\r\nuser b on >secret +@all\r\n";
+    let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [text.as_bytes().to_vec(), utf16] {
+        let file = acl_file("");
+        std::fs::write(&file, bytes).unwrap();
+        let node = start_with_users(&file);
+        assert_eq!(connect(&node).call("AUTH a geheim-ü"), "+OK");
+        log_in(&node, "b");
+    }
+}
+
+#[test]
+fn a_password_in_another_encoding_is_refused_and_not_altered() {
+    let file = acl_file("");
+    std::fs::write(&file, b"user a on >secret-\xfc +@all").unwrap();
+    let started = try_start("a", |config| {
+        config.resp.acl_file = Some(file.path().into());
+    });
+    let error = started.unwrap_err().to_string();
+    assert!(
+        error.contains("save the file as UTF-8") && !error.contains("secret"),
+        "{error}"
+    );
+}
+
+#[test]
 fn an_unsupported_rule_is_refused_at_startup_without_showing_a_password() {
     let too_large = format!("user a on >secret{}", " ".repeat(1 << 20));
     for (text, expected) in [

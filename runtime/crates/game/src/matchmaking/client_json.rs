@@ -7,10 +7,12 @@
 //! A parsed value can take over a hundred times the memory of its text, so the text is measured
 //! first. Those limits only bound the work: they admit whatever the later, exact checks accept.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use super::grouping::normalize_numbers;
+use headcount_cluster::platform::text;
 use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
 use serde::{Deserialize as _, Deserializer};
 use serde_json::{Map, Value};
@@ -96,26 +98,26 @@ fn skip_string(rest: &mut &[u8]) -> usize {
 
 /// Parses any value.
 pub(super) fn parse(what: &str, json: &str, limits: JsonLimits) -> Result<Value, ActorError> {
-    let json = trim(what, json)?;
-    limits.check(what, json)?;
-    serde_json::from_str(json).map_err(|error| invalid(what, &error))
+    let json = decode(what, json)?;
+    limits.check(what, &json)?;
+    serde_json::from_str(&json).map_err(|error| invalid(what, &error))
 }
 
 /// Checks a value without building it.
 pub(super) fn check_syntax(what: &str, json: &str) -> Result<(), ActorError> {
-    let checked = serde_json::from_str::<IgnoredAny>(trim(what, json)?);
+    let checked = serde_json::from_str::<IgnoredAny>(&decode(what, json)?);
     checked.map(drop).map_err(|error| invalid(what, &error))
 }
 
 /// Checks the length, and removes a byte order mark and the terminator of a C string.
-fn trim<'a>(what: &str, json: &'a str) -> Result<&'a str, ActorError> {
+fn decode<'a>(what: &str, json: &'a str) -> Result<Cow<'a, str>, ActorError> {
     if json.len() > MAX_JSON_BYTES {
         return Err(ActorError::invalid(format!(
             "the JSON of {what} has {} bytes, but the limit is {MAX_JSON_BYTES}",
             json.len()
         )));
     }
-    Ok(json.trim_start_matches('\u{feff}').trim_end_matches('\0'))
+    text::decode(json.trim_end_matches('\0').as_bytes()).map_err(|error| invalid(what, &error))
 }
 
 /// Parses a struct. Empty fields are unset, whole floats are integers, and a field's name may begin

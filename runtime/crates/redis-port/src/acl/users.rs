@@ -6,6 +6,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use headcount_cluster::platform::text;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 use xxhash_rust::xxh3::xxh3_64;
@@ -123,15 +124,16 @@ impl Users {
 
 /// Adds the file's enabled users.
 fn read_file(path: &Path, users: &mut BTreeMap<String, User>) -> Result<(), String> {
-    let mut text = String::new();
-    let read = File::open(path)
-        .and_then(|it| it.take(MAX_FILE_BYTES as u64 + 1).read_to_string(&mut text));
-    if read.map_err(|error| format!("it must be a readable UTF-8 file: {error}"))? > MAX_FILE_BYTES
-    {
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|it| it.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes))
+        .map_err(|error| format!("it must be a readable file: {error}"))?;
+    if bytes.len() > MAX_FILE_BYTES {
         return Err(format!("it is larger than {MAX_FILE_BYTES} bytes"));
     }
+    let text = text::decode(&bytes).map_err(|error| error.to_string())?;
     // With CR alone as its line end, a file would be one user with the rules of all, or one comment.
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let text = text.replace("\r\n", "\n");
     for (number, line) in (1..).zip(text.split(['\n', '\r'])) {
         match &line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
             [] => {}
