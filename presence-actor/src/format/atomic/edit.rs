@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::NewEntry;
 use crate::collections::blob::Blob;
-use crate::types::score::{Score, ScoreUpdate};
+use crate::types::score::ScoreUpdate;
 
 /// A write that depends on what its key holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,8 +69,6 @@ pub enum ReplacePolicy {
     Never,
     Always,
     IfEqual(Blob),
-    IfBelow(i64),
-    IfAbove(i64),
 }
 
 /// The expiry of a string that is set.
@@ -143,12 +141,6 @@ impl WriteCondition {
             ReplacePolicy::Never => false,
             ReplacePolicy::Always => true,
             ReplacePolicy::IfEqual(expected) => expected.equals(previous),
-            ReplacePolicy::IfBelow(bound) => {
-                Score::parse(previous).is_ok_and(|score| score < Score::from(*bound))
-            }
-            ReplacePolicy::IfAbove(bound) => {
-                Score::parse(previous).is_ok_and(|score| score > Score::from(*bound))
-            }
         }
     }
 

@@ -60,3 +60,16 @@ fn the_types_of_deleted_and_expired_keys_are_removed() {
     until("one is left", || marks() == 1);
     assert_eq!(client.call("TYPE 1000"), "+zset");
 }
+
+#[test]
+fn a_conditional_zadd_never_replaces_a_field_that_is_not_a_number() {
+    assert_replies(
+        &mut connect(&single_node()),
+        r#"
+        HSET scores ann many -> :1
+        ZADD scores XX 1 ann -> -..
+        ZADD scores XX 1.5 ann -> -..
+        HGET scores ann -> "many"
+        "#,
+    );
+}

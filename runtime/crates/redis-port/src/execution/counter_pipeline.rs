@@ -1,9 +1,9 @@
 //! Pipelined counters in local mode: consecutive increments wait for their home nodes together.
 //!
 //! As in Redis Cluster, commands on different keys may then be executed in any order. A batch ends
-//! before a second command on a pending key, because home nodes of releases before 0.1.7 may reorder
-//! calls during a view change. All other commands wait for the whole batch, so a lock is never
-//! released before the increments that it guards.
+//! before a second command on a pending key, because a home node refuses a resent call that a later one
+//! has overtaken. All other commands wait for the whole batch, so a lock is never released before the
+//! increments that it guards.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

@@ -152,7 +152,7 @@ fn execute(
     Ok(replies)
 }
 
-/// Adds the highest bit offset to the refusal of a value. Its limit is lower beside older releases.
+/// Adds the highest bit offset to the refusal of a value.
 fn explain_limit(error: Error) -> ErrorReply {
     let Error::TooLarge { limit, .. } = error else {
         return error.into();

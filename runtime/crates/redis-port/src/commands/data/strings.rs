@@ -8,9 +8,7 @@ use super::expiry::{PERSIST, TimeUnit};
 use crate::ServerState;
 use crate::commands::arguments::{Lowercase, Options, check_arg_count};
 use crate::commands::prelude::*;
-use crate::store::{
-    AtomicCommand, AtomicReply, Blob, Edit, ReplacePolicy, SetExpiry, WriteCondition, parse_integer,
-};
+use crate::store::{AtomicCommand, AtomicReply, Edit, SetExpiry, WriteCondition, parse_integer};
 
 #[rustfmt::skip]
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -124,7 +122,15 @@ fn set(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         return call.out.put(());
     }
     let condition = condition.unwrap_or(WriteCondition::ALWAYS);
-    let command = conditional_set(key.into(), value.into(), condition.clone(), expiry, get);
+    let command = AtomicCommand::Edit {
+        key: key.into(),
+        edit: Edit::Set {
+            value: value.into(),
+            condition: condition.clone(),
+            expiry,
+            get,
+        },
+    };
     call.execute_atomic_with(command, move |out, result| {
         let is_set = if let AtomicReply::Flag(is_set) = result {
             out.put(is_set.then_some(()))?;
@@ -136,65 +142,6 @@ fn set(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         };
         Ok(if is_set { events } else { &[] })
     })
-}
-
-/// A conditional `SET`, where possible as a command that home nodes before 0.1.2 understand.
-fn conditional_set(
-    key: Blob,
-    value: Blob,
-    condition: WriteCondition,
-    expiry: SetExpiry,
-    get: bool,
-) -> AtomicCommand {
-    let seconds = match expiry {
-        SetExpiry::Never => Some(None),
-        SetExpiry::AfterMs(ms) if ms % 1000 == 0 => Some(Some((ms / 1000) as i64)),
-        SetExpiry::AfterMs(_) | SetExpiry::Keep | SetExpiry::At(_) => None,
-    };
-    match (condition, seconds, get) {
-        (
-            WriteCondition {
-                if_missing: true,
-                replace: ReplacePolicy::Never,
-            },
-            Some(seconds),
-            false,
-        ) => AtomicCommand::SetNx {
-            key,
-            value,
-            seconds,
-        },
-        (
-            WriteCondition {
-                if_missing: true,
-                replace: ReplacePolicy::Always,
-            },
-            Some(None),
-            true,
-        ) => AtomicCommand::Getset { key, value },
-        (
-            WriteCondition {
-                if_missing: false,
-                replace: ReplacePolicy::IfEqual(expected),
-            },
-            Some(seconds),
-            false,
-        ) => AtomicCommand::CompareAndSet {
-            key,
-            expected: Some(expected),
-            new: Some(value),
-            seconds,
-        },
-        (condition, ..) => AtomicCommand::Edit {
-            key,
-            edit: Edit::Set {
-                value,
-                condition,
-                expiry,
-                get,
-            },
-        },
-    }
 }
 
 fn setex(mut call: WriteContext<'_>, args: Args<'_>, unit: TimeUnit) -> RespResult {

@@ -16,8 +16,7 @@ use super::prelude::*;
 use crate::execution::sorted_index::parse_score;
 use crate::protocol::replies::ReplyWriter;
 use crate::store::{
-    AtomicCommand, AtomicReply, Blob, Edit, Error, Owner, ReplacePolicy, ReplaceScore, Score,
-    ScoreUpdate, WriteCondition,
+    AtomicCommand, AtomicReply, Blob, Edit, Error, Owner, ReplaceScore, Score, ScoreUpdate,
 };
 
 #[rustfmt::skip]
@@ -200,7 +199,7 @@ fn zadd_atomic(
         let (mut added, mut changed) = (0_usize, 0);
         for (done, (field, score)) in members.into_iter().enumerate() {
             let update = flags.update(score);
-            let edit = edit_for(field, update);
+            let edit = Edit::UpdateScore { field, update };
             let previous = match server
                 .presence
                 .execute_atomic(AtomicCommand::Edit {
@@ -219,45 +218,16 @@ fn zadd_atomic(
                 }
             };
             server.store.write(|store| store.mark_sorted_set(&key));
-            match previous_score(&previous) {
-                Ok(previous) => match update.apply(previous)? {
-                    Some(_) if previous.is_none() => added += 1,
-                    new => changed += usize::from(new.is_some() && new != previous),
-                },
-                // With XX alone, an integer has replaced the value that was not a number.
-                Err(_)
-                    if update.replace == ReplaceScore::Always && score.to_integer().is_some() =>
-                {
-                    changed += 1;
-                }
-                Err(error) => return Err(error),
+            let previous = previous_score(&previous)?;
+            match update.apply(previous)? {
+                Some(_) if previous.is_none() => added += 1,
+                new => changed += usize::from(new.is_some() && new != previous),
             }
             tokio::task::coop::consume_budget().await;
         }
         out.put(added + if flags.ch { changed } else { 0 })?;
         Ok(if added + changed > 0 { ZADD } else { &[] })
     })
-}
-
-/// The edit that executes an update. Where it can, it is one that home nodes of release 0.1.2 know.
-fn edit_for(field: Blob, update: ScoreUpdate) -> Edit {
-    let (Some(integer), false) = (update.score.to_integer(), update.is_increment) else {
-        return Edit::UpdateScore { field, update };
-    };
-    let replace = match update.replace {
-        ReplaceScore::Never => ReplacePolicy::Never,
-        ReplaceScore::Always => ReplacePolicy::Always,
-        ReplaceScore::IfHigher => ReplacePolicy::IfBelow(integer),
-        ReplaceScore::IfLower => ReplacePolicy::IfAbove(integer),
-    };
-    Edit::SetField {
-        field,
-        value: Some(integer.to_string().as_bytes().into()),
-        condition: WriteCondition {
-            if_missing: update.if_missing,
-            replace,
-        },
-    }
 }
 
 fn zincrby(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
@@ -291,7 +261,10 @@ fn increment(
     });
     let replace = AtomicCommand::Edit {
         key: key.into(),
-        edit: edit_for(member.into(), update),
+        edit: Edit::UpdateScore {
+            field: member.into(),
+            update,
+        },
     };
     let is_noop = by == Some(0) && call.store.hexists(key, member)?;
     let finish = move |out: &mut ReplyWriter, reply: AtomicReply| -> RespResult<Events> {
