@@ -23,7 +23,7 @@ use crate::actors::backups::outgoing::Reach;
 use crate::actors::instance::cell::{ActorCell, DesiredState, ExitReason};
 use crate::actors::instance::supervision::{Failure, PanicCounts, PanicSite};
 use crate::actors::instance::task::ActorTask;
-use crate::actors::placement::kind::ENDED_TOMBSTONE;
+use crate::actors::placement::stored_snapshots::ENDED_TOMBSTONE;
 use crate::actors::seats::seat_assignment::Seating;
 use crate::actors::snapshots::snapshot::Header;
 use crate::actors::snapshots::versions;
@@ -100,7 +100,7 @@ pub(super) fn start(mut task: ActorTask, version: u32, events: UnboundedSender<R
 }
 
 /// The first line has only the version, because rooms manage their own seats. It is empty for version
-/// zero. A release before 0.1.6 takes any other for an unreadable snapshot, and passes the room on.
+/// zero.
 pub(super) fn with_header(version: u32, snapshot: &[u8]) -> Vec<u8> {
     let header = Header {
         version,
@@ -163,7 +163,7 @@ impl DurableRoom {
                 let saved = Arc::clone(&cell);
                 let confirming = Box::pin(async move { saved.confirm_save().await });
                 let confirming = cell.kind.services.threads.node.execute(confirming);
-                // Unlike `save_and_wait`, this succeeds with exactly half of the nodes, as it does in 0.1.4.
+                // Unlike `save_and_wait`, this succeeds with exactly half of the nodes.
                 return is_sent && confirming.await == Some(Ok(())) && !store.is_outnumbered();
             }
             let mut backoff = RETRY_BACKOFF;

@@ -27,7 +27,7 @@ use super::supervision::{Failure, PanicCounts, PanicSite};
 use crate::actors::backups::outgoing::Reach;
 use crate::actors::calls::wire::EventHeader;
 use crate::actors::context::HostData;
-use crate::actors::placement::kind::ENDED_TOMBSTONE;
+use crate::actors::placement::stored_snapshots::ENDED_TOMBSTONE;
 use crate::actors::seats::seat_assignment::Seating;
 use crate::actors::snapshots::snapshot::{Header, History, has_history};
 use crate::actors::snapshots::versions;
