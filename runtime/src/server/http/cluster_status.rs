@@ -81,9 +81,7 @@ pub(super) async fn query_all(
             Ok(json) => serde_json::from_slice(&json)
                 .map(NodeResult::Answer)
                 .map_err(|_| "it does not support this request".to_owned()),
-            Err(RequestError::NotServed { .. }) => {
-                Err("it was built without `http`".to_owned())
-            }
+            Err(RequestError::NotServed { .. }) => Err("it was built without `http`".to_owned()),
             Err(error) => Err(error.to_string()),
         };
         results.insert(

@@ -41,26 +41,13 @@ impl<A: Hosted> ActorRef<A> {
     ///
     /// # Errors
     /// [`ActorError`], which indicates whether the actor may have handled the message.
-    pub async fn ask<M>(&self, message: M) -> Result<M::Result, ActorError>
-    where
-        A: Handler<M>,
-        M: Message<Result: DeserializeOwned + Send> + Serialize + Send + 'static,
-    {
-        self.ask_as(self.actors.cells.actor_type.calls.name_of::<M>()?, message)
-            .await
-    }
-
-    /// Like [`ask`](Self::ask), for a message type that is registered under several names.
-    pub(crate) async fn ask_as<M>(
-        &self,
-        name: &str,
-        mut message: M,
-    ) -> Result<M::Result, ActorError>
+    pub async fn ask<M>(&self, mut message: M) -> Result<M::Result, ActorError>
     where
         A: Handler<M>,
         M: Message<Result: DeserializeOwned + Send> + Serialize + Send + 'static,
     {
         let Actors { router, cells, .. } = &self.actors;
+        let name = cells.actor_type.calls.name_of::<M>()?;
         let deadline = Instant::now() + router.timeout;
         if let Some(cell) = cells.for_call(&self.id) {
             let (reply, replied) = oneshot::channel();

@@ -195,7 +195,7 @@ impl Matchmaking {
         let mut backoff = RETRY_BACKOFF;
         let has_effect = loop {
             let was_listed = is_listed()?;
-            match matchmaker.ask("answer", answer.clone()).await? {
+            match matchmaker.ask(answer.clone()).await? {
                 Some(Some(has_effect)) => break has_effect,
                 Some(None) if !was_listed && self.settle(&answer.ticket).await => return Ok(false),
                 Some(None) | None => sleep(backoff.next_span()).await,

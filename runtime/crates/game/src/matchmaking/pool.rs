@@ -208,8 +208,8 @@ impl<A> Pool<A> {
     ///
     /// # Errors
     /// Those of `queue`. [`ActorError::Invalid`] also reports a ticket that exceeds a limit or lacks
-    /// a compared attribute, options that differ from those of the waiting tickets, a rule that is
-    /// unknown, has panicked or is stuck, and a matchmaker whose release is too old.
+    /// a compared attribute, options that differ from those of the waiting tickets, and a rule that
+    /// is unknown, has panicked or is stuck.
     #[doc(alias = "add_matchmaker")]
     pub async fn submit(&self, ticket: Ticket) -> Result<Found, ActorError> {
         let kind = self.matchmaking.kind();
@@ -280,7 +280,7 @@ impl<A: Hosted> Pool<A> {
                     player: player.clone(),
                     seats,
                 };
-                match matchmaker.ask("reserve", request).await?.flatten() {
+                match matchmaker.ask(request).await?.flatten() {
                     Some(Reservation::Match(id)) => match matches.join(id, &player).await {
                         Err(ActorError::NoSeat { .. } | ActorError::NoSuchActor { .. }) => {}
                         outcome => return outcome,

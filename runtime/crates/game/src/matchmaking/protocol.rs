@@ -1,7 +1,4 @@
 //! The messages between a player's node and a matchmaker, and the checks that both apply to them.
-//!
-//! Older releases ignore fields that they do not know. A ticket that depends on such fields is
-//! therefore sent under a name that they reject: see [`Enqueue::message_name`].
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -75,9 +72,7 @@ pub(super) struct Enqueue {
     pub(super) criteria: Criteria,
     pub(super) widening: (u32, u32),
     /// The part of the ticket's waiting time that it brought from an earlier call.
-    #[serde(default)]
     pub(super) credit: Duration,
-    #[serde(default)]
     pub(super) is_exclusive: bool,
     /// Orders exclusive tickets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -134,38 +129,6 @@ pub(super) struct Cancel {
 }
 
 impl Enqueue {
-    /// The names of this message since the releases 0.1.2, 0.1.3 and 0.1.4, and for tentative tickets.
-    pub(super) const NAMES: [&str; 4] = [
-        "ticket",
-        "ticket-with-criteria",
-        "ticket-with-options",
-        "tentative-ticket",
-    ];
-
-    /// The name of the oldest release that understands all of it.
-    pub(super) fn message_name(&self) -> &'static str {
-        let [plain, with_criteria, with_options, tentative] = Self::NAMES;
-        let Criteria {
-            minimum,
-            ready_check,
-            ..
-        } = self.criteria;
-        if self.is_tentative {
-            tentative
-        } else if minimum.is_some() || ready_check.is_some() || self.max_tolerance.is_some() {
-            with_options
-        } else if self.is_extended() {
-            with_criteria
-        } else {
-            plain
-        }
-    }
-
-    /// Whether a matchmaker or host of release 0.1.2 would ignore a part of it.
-    pub(super) fn is_extended(&self) -> bool {
-        self.criteria != Criteria::new(self.criteria.seats) || !self.ticket.attributes.is_null()
-    }
-
     /// Counts the time on its way as waiting time. That includes the start of its matchmaker, which
     /// would otherwise decide the order between pools.
     pub(super) fn credit_transit(&mut self, now: WallMs) {
@@ -337,19 +300,20 @@ mod tests {
 
     use super::*;
 
-    /// What release 0.1.2 sends, and the fields that it requires.
-    fn released_ticket() -> Value {
-        json!({
-            "id": "1", "node": "a", "players": ["ann"], "seats": 2, "rating": 7,
-            "widening": [50, 25], "waited": { "secs": 3, "nanos": 0 },
-        })
-    }
-
     fn check(criteria: Criteria, ticket: Ticket) -> Result<(), String> {
         let request = Enqueue {
+            id: "1".to_owned(),
+            node: NodeId::new("a").unwrap(),
             ticket: Arc::new(ticket),
             criteria,
-            ..serde_json::from_value(released_ticket()).unwrap()
+            widening: (50, 25),
+            credit: Duration::ZERO,
+            is_exclusive: false,
+            timestamp: None,
+            is_tentative: false,
+            max_tolerance: None,
+            known_check: None,
+            sent_at_ms: None,
         };
         request.check().map_err(|error| error.to_string())
     }
@@ -359,14 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_ticket_and_its_replies_have_the_released_format() {
-        let request: Enqueue = serde_json::from_value(released_ticket()).unwrap();
-        assert!(request.check().is_ok() && !request.is_extended());
-        let sent = serde_json::to_value(&request).unwrap();
-        for (name, value) in released_ticket().as_object().unwrap() {
-            assert_eq!(&sent[name], value);
-        }
-        assert_eq!(json!(Some(Reservation::Match("m".into()))), json!("m"));
+    fn a_match_that_release_0_1_2_stored_is_read() {
         let offer = json!({ "Match": { "id": "m", "players": ["ann"] } });
         assert!(matches!(serde_json::from_value(offer), Ok(Offer::Match(_))));
     }

@@ -75,8 +75,7 @@ impl Outgoing {
 
     /// Replaces the pointer with the last snapshot. Returns its size.
     fn replace_pointer(&mut self, kind: &ActorKind, claim: &PlacementClaim) -> usize {
-        // This fails only if the node has stopped, or if an older peer has lowered the size limit.
-        // The pointer and its copies then remain.
+        // This fails only if the node has stopped. The pointer and its copies then remain.
         let stored =
             (self.copy).take_if(|it| kind.store_snapshot(claim, &it.snapshot, true).is_ok());
         stored.map_or(0, |copy| copy.snapshot.len())

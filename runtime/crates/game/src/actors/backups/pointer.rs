@@ -2,8 +2,7 @@
 //!
 //! A pointer keeps the snapshot's first line, so that all nodes still read the seats. Its second
 //! line is `@EPOCH` and the names of the backup nodes, with a `?` before those that are not
-//! confirmed. That is not JSON, so release 0.1.3 passes the actor on. It stores the pointer under
-//! another epoch when it does, which is why the pointer contains its own.
+//! confirmed. It contains its own epoch, because release 0.1.3 may have stored it under another.
 //!
 //! The latest snapshot that went to all nodes is then in the field `full:EPOCH`, after a line with
 //! its sequence number.

@@ -44,7 +44,7 @@ pub(super) fn receiver<A: Hosted>(
         let mut rest = &request[..];
         let Ok((id, call)) = codec::decode_next::<(&str, ActorCall<'_>)>(&mut rest) else {
             return CallStatus::Invalid(
-                "the host does not recognize this call; it probably runs an older release"
+                "the host does not recognize this call; check that all nodes run the same release"
                     .to_owned(),
             )
             .send(responder, &[]);

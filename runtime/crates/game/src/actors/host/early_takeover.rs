@@ -3,8 +3,7 @@
 //!
 //! The host may only be behind a firewall that rejects. That is safe, because it can
 //! [confirm](crate::actors::snapshots::confirmation) nothing once its claim is replaced. Its instances run until
-//! it learns of that or loses its lease, so a kind must opt in. A host announces that for its term,
-//! which one of an older release never does.
+//! it learns of that or loses its lease, so a kind must opt in. A host announces that for its term.
 
 use headcount_locks::lease::parse_origin;
 use headcount_presence::types::reserved_keys::EARLY_PREFIX;

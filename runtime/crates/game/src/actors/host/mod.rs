@@ -75,8 +75,6 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long other hosts avoid this one after an actor has kept panicking on it.
 const FAILING_WINDOW: Duration = Duration::from_mins(5);
 
-const OLD_HOST_WARNING_INTERVAL: Duration = Duration::from_mins(1);
-
 /// Capacity of the queue of claim changes. If it overflows, the host rereads all claims.
 pub(super) const MAX_QUEUED_CHANGES: usize = 1 << 17;
 
@@ -138,7 +136,6 @@ struct ActorHost {
     /// The last actor that could not be restored, so that further attempts are not logged.
     last_unreadable: parking_lot::Mutex<Option<Arc<str>>>,
     in_minority_at: Cell<Option<Instant>>,
-    old_host_warned_at: Cell<Option<Instant>>,
 }
 
 /// The ids to reconcile, each with the time since which it has been pending.
@@ -273,7 +270,6 @@ async fn spawn_host(
             exits: exit,
             live_terms: RefCell::default(),
             in_minority_at: Cell::default(),
-            old_host_warned_at: Cell::default(),
         };
         host.cells.is_hosted.store(true, Ordering::Relaxed);
         tokio::select! {
@@ -347,7 +343,6 @@ impl ActorHost {
                         self.evacuate_if_due();
                         self.passivate_idle_actors();
                         self.prune_announcements(false);
-                        self.warn_of_hosts_without_versions();
                         self.check_for_partition(&mut pending);
                         if self.check_for_heal() {
                             self.mark_pending(None, &mut claims, &mut pending);
@@ -408,19 +403,6 @@ impl ActorHost {
                 .is_some_and(|at| at.elapsed() < FAILING_WINDOW),
             is_stalled: self.is_stalled(),
             version: Some(self.runner.version),
-        }
-    }
-
-    fn warn_of_hosts_without_versions(&self) {
-        let is_due = |at: Instant| at.elapsed() >= OLD_HOST_WARNING_INTERVAL;
-        if self.runner.version > 0
-            && self.old_host_warned_at.get().is_none_or(is_due)
-            && let Some(host) = Hosts::read(&self.kind).without_versions()
-        {
-            self.old_host_warned_at.set(Some(Instant::now()));
-            tracing::warn!(node = %self.kind.services.me, "the host {host} of kind {:?} runs a release before 0.1.6, \
-                which ignores the versions of snapshots, and may drop the fields of version {}; upgrade it before \
-                you change the state", self.kind.name, self.runner.version);
         }
     }
 

@@ -83,7 +83,7 @@ impl ActorHost {
         );
         let mut orphans = BTreeSet::new();
         for (creation_id, Change { key, .. }) in self.scan(SAVED_PREFIX)? {
-            // Release 0.1.2 keeps a failed actor's snapshot with a TTL and no record.
+            // Release 0.1.2 stored a failed actor's snapshot with a TTL and no record.
             if !owners.contains(&*creation_id) && !self.has_ttl(&key)? {
                 orphans.insert(Orphan::Snapshot { key });
             }

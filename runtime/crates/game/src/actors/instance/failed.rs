@@ -206,8 +206,7 @@ pub async fn restart(
     store.wait_for_full_replication().await;
     if !kind.swap_claim(id, None, Some(&claim)).await? {
         return Err(ActorError::invalid(format!(
-            "an actor {id:?} exists: it has just been restarted, or was created by a host of an \
-             older release"
+            "an actor {id:?} exists: it has just been restarted"
         )));
     }
     FailureRecord::remove(&kind, id)?;

@@ -50,8 +50,7 @@ struct Vote {
     membership: Option<SideMembership>,
     /// When the voter last could not reach most nodes, in Unix milliseconds.
     outnumbered_at: Option<u64>,
-    /// When the voter started, in Unix milliseconds. Releases before 0.1.6 do not say.
-    #[serde(default)]
+    /// When the voter started, in Unix milliseconds.
     started_at: u64,
 }
 

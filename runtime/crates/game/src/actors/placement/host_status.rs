@@ -30,7 +30,7 @@ pub struct HostStatus {
     /// Whether the event loop that runs the host's durable rooms is not responding.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_stalled: bool,
-    /// The version of its snapshots. A release before 0.1.6 has none, and ignores those of others.
+    /// The version of its snapshots.
     pub version: Option<u32>,
 }
 
@@ -186,12 +186,6 @@ impl Hosts {
 
     pub(in crate::actors) fn all_have_status(&self) -> bool {
         self.statuses.iter().all(|(_, status)| status.is_some())
-    }
-
-    /// A host whose release would restore a snapshot of any version.
-    pub(in crate::actors) fn without_versions(&self) -> Option<&NodeId> {
-        let mut statuses = self.statuses.iter();
-        statuses.find_map(|(node, status)| (*status)?.version.is_none().then_some(node))
     }
 
     pub(crate) fn contains(&self, node: &NodeId) -> bool {

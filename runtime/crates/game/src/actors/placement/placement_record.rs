@@ -12,8 +12,7 @@ pub(in crate::actors) const RELEASED_TERM: &str = "-";
 /// is hexadecimal.
 const SLEEPING_TERM: char = 'z';
 
-/// Separates the region in a creation id. Claims cannot gain a field, because earlier releases pass
-/// their own encoding to `compare_and_set`.
+/// Separates the region in a creation id. A stored claim has no field for it.
 const REGION_SEPARATOR: char = '@';
 
 /// Stored as its fields in this order, separated by spaces.

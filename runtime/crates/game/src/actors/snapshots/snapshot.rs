@@ -46,8 +46,7 @@ pub(crate) struct Header {
     /// Whether the next host must repeat the delivery of an alarm.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(in crate::actors) is_alarm_running: bool,
-    /// Whether the actor is unchanged since its creation. Releases before 0.1.6 drop this field and
-    /// the next.
+    /// Whether the actor is unchanged since its creation.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(in crate::actors) is_blank: bool,
     /// The game's [version](super::versions) of the actor's JSON.

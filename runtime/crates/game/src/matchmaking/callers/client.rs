@@ -44,10 +44,9 @@ impl MatchmakerRef {
             .filter(|_| self.kind.hosts().is_empty())
     }
 
-    /// Sends a message under one of its names. Returns `None` if the caller should retry.
+    /// Sends a message. Returns `None` if the caller should retry.
     pub(in crate::matchmaking) async fn ask<M>(
         &self,
-        name: &str,
         message: M,
     ) -> Result<Option<M::Result>, ActorError>
     where
@@ -65,11 +64,10 @@ impl MatchmakerRef {
             if matchmaker.node().is_none() {
                 create().await?;
             }
-            match matchmaker.ask_as(name, message).await {
+            match matchmaker.ask(message).await {
                 Err(ActorError::NoSuchActor { .. }) => create().await.map(|_| None),
                 Err(ActorError::Invalid { reason }) => Err(ActorError::invalid(format!(
-                    "the matchmaker of the pool {:?} cannot execute this call; if it runs an older \
-                     release, upgrade all hosts first: {reason}",
+                    "the matchmaker of the pool {:?} cannot execute this call: {reason}",
                     self.pool()
                 ))),
                 reply => reply.map(Some),

@@ -7,7 +7,6 @@
 //!
 //! The registers of two players can order two concurrent parties differently. Each ticket therefore
 //! has a *timestamp*, which decides: the later ticket writes a register again if it has lost it.
-//! A ticket of release 0.1.4 has none, and is ordered by the registers alone.
 
 use std::time::Duration;
 

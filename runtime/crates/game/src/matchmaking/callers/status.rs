@@ -121,7 +121,6 @@ struct LatestMatch {
 #[derive(Default, Serialize, Deserialize)]
 struct LatestTicket {
     found: Option<LatestMatch>,
-    /// Releases before 0.1.6 neither write nor read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     refused: Option<Refusal>,
 }

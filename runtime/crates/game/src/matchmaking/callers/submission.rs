@@ -101,6 +101,7 @@ impl Submission {
         if exclusive::is_replaced(kind, &self.request) {
             return Err(ActorError::Replaced);
         }
+        // A match that release 0.1.2 stored has no teams.
         if found.teams.is_empty() {
             found.teams = vec![found.players.clone()];
         }
@@ -121,10 +122,7 @@ impl Submission {
             Arc::make_mut(&mut attempt.ticket).waited =
                 self.waited.saturating_add(self.started_at.elapsed());
             attempt.sent_at_ms = Some(self.matchmaker.kind.services.store.now().0);
-            let reply = self
-                .matchmaker
-                .ask(attempt.message_name(), attempt.clone())
-                .await;
+            let reply = self.matchmaker.ask(attempt.clone()).await;
             let check = match reply? {
                 Some(Offer::Admitted) => return Ok(None),
                 Some(Offer::Match(found)) => {

@@ -110,10 +110,8 @@ impl Hosted for Matchmaker {
         calls
             .on::<Reserve>("reserve")
             .on::<Cancel>("cancel")
-            .on::<Answer>("answer");
-        for name in Enqueue::NAMES {
-            calls.on::<Enqueue>(name);
-        }
+            .on::<Answer>("answer")
+            .on::<Enqueue>("ticket");
     }
 
     fn begin(here: Here<Self>, _: Option<()>) -> Self {

@@ -212,7 +212,7 @@ impl Queue {
             return Some(offer);
         }
         if ticket.request.is_tentative && exclusive::is_replaced(&self.kind, &ticket.request)
-            || (conflicts.iter()).any(|other| !self.replaces(ticket, &self.waiting[other]))
+            || (conflicts.iter()).any(|other| !Self::replaces(ticket, &self.waiting[other]))
         {
             return Some(Offer::Replaced);
         }
@@ -236,18 +236,11 @@ impl Queue {
     }
 
     /// Whether `ticket` replaces `other`. A ticket's age lacks the time that it spent on its way, so
-    /// the timestamps or the registers of exclusive tickets decide where they can.
-    fn replaces(&self, ticket: &PendingTicket, other: &PendingTicket) -> bool {
+    /// the timestamps decide between two exclusive tickets.
+    fn replaces(ticket: &PendingTicket, other: &PendingTicket) -> bool {
         let Enqueue { id, timestamp, .. } = &ticket.request;
-        if let Some(is_later) = exclusive::is_later(id, *timestamp, &other.request) {
-            return is_later;
-        }
-        let is_stale = |it: &PendingTicket| exclusive::is_replaced(&self.kind, &it.request);
-        match (is_stale(ticket), is_stale(other)) {
-            (true, false) if other.request.is_exclusive => false,
-            (false, true) if ticket.request.is_exclusive => true,
-            _ => ticket.age() <= other.age(),
-        }
+        exclusive::is_later(id, *timestamp, &other.request)
+            .unwrap_or_else(|| ticket.age() <= other.age())
     }
 
     /// Returns whether the ticket is in a ready check.
