@@ -1,7 +1,6 @@
 //! The Rust interfaces of the delivery table, whose driver is in `runtime/node/test/delivery/`.
 //!
-//! It speaks the protocol that `cluster.mjs` describes there. `./test --long npm` also builds this
-//! file against release 0.1.6.
+//! It speaks the protocol that `cluster.mjs` describes there.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -10,7 +9,7 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use headcount::rooms::{Socket, SocketIoState};
+use headcount::rooms::Socket;
 use headcount::{Emitter, Event, HeadcountAdapter, Node, Presence as _, Rooms, SocketEvent};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -222,16 +221,6 @@ async fn open_socketioxide(node: &Node, channel: &str) -> Outcome<(Interface, Op
     tokio::spawn(axum::serve(listener, axum::Router::new().layer(layer)).into_future());
     Ok((Interface::Socketioxide(io), Some(port)))
 }
-
-/// Release 0.1.6 reports no gaps to `socketioxide`. Later ones have a method that takes precedence.
-#[allow(dead_code)]
-trait WithoutGaps: Sized {
-    fn on_gap(self, _: impl Fn(&str)) -> Self {
-        self
-    }
-}
-
-impl WithoutGaps for SocketIoState {}
 
 #[derive(Clone)]
 enum Interface {

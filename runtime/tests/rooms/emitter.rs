@@ -141,10 +141,10 @@ async fn a_failed_connection_reports_the_reason_for_each_address() {
     virtual_time::run(async {
         let node = Host::new().join("n0", &[]).await;
         let http = mock_server(b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec()).await;
-        // The reply of a 0.1.0 node to protocol versions that it does not support.
+        // The reply of a node to protocol versions that it does not support.
         let versions = Versions { min: 1, max: 1 };
         let refused = HelloReply::Refused(Refusal::IncompatibleVersion { min: 1, max: 1 });
-        let released = mock_server(encode_as(versions, &refused)).await;
+        let incompatible = mock_server(encode_as(versions, &refused)).await;
         let closed = mock_server(Vec::new()).await;
         let cases = [
             (
@@ -153,8 +153,8 @@ async fn a_failed_connection_reports_the_reason_for_each_address() {
             ),
             (http, "does not speak headcount's link protocol"),
             (
-                released,
-                "supports protocol versions 1 to 1, and clients need version 101; upgrade",
+                incompatible,
+                "supports protocol versions 1 to 1, and clients need version",
             ),
             (closed, "the handshake failed"),
             ("127.0.0.1".to_owned(), "must be host:port"),

@@ -1,9 +1,9 @@
 //! Applications: separate sets of namespaces in one cluster, as socket.io-redis' option `key` makes.
 //!
 //! Keys and requests are named after a namespace's *qualified name*. In the default application it
-//! is the namespace's own name, which releases without applications use too. Otherwise it is
-//! `/,<application>/<namespace>`, which those releases can relay like any other name. A comma ends
-//! the namespace in a Socket.IO packet, so no namespace of a Socket.IO client starts with one.
+//! is the namespace's own name. Otherwise it is `/,<application>/<namespace>`. A comma ends the
+//! namespace in a Socket.IO packet, so no namespace of a Socket.IO client starts with one. Keys in a
+//! Redis contain these names, so they must not change.
 //!
 //! Invariant: different applications never share a qualified name, whatever their namespaces are.
 
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_application_keeps_the_names_of_earlier_releases() {
+    fn the_default_application_uses_a_namespaces_own_name() {
         for name in ["", "socket.io"] {
             assert_eq!(Application::new(name).qualify("/chat"), "/chat");
         }

@@ -4,7 +4,8 @@
 //! each node in a command, and the node's response to that command is its *final response*: no more
 //! replies follow from that node. Replies are sent under their own request name and are handled on
 //! arrival. If they waited in the namespace's command queue, the final response could overtake
-//! them.
+//! them. A node may put its last reply inside its final response, so that the reply and the end of
+//! the round arrive together.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,11 +20,6 @@ use parking_lot::Mutex;
 use super::command_replies::CommandReplies;
 use headcount_rpc::{IncomingRequest, ReceiverEvent, RequestError, RequestReceiver, envelope};
 
-/// Rounds numbered from here accept a node's last reply inside its final response, so that the
-/// reply and the end of the round arrive together. Nodes of version 0.1.1 count from zero and
-/// ignore the content of a final response.
-pub(crate) const FIRST_INLINE_REPLY_ROUND: u64 = 1 << 63;
-
 /// The open rounds of a namespace on this node.
 #[derive(Debug, Default)]
 pub(crate) struct AckRounds {
@@ -37,7 +33,7 @@ impl AckRounds {
         self: &Arc<Self>,
         send: impl FnOnce(u64) -> Result<CommandReplies, RequestError>,
     ) -> Result<AckRound, RequestError> {
-        let number = FIRST_INLINE_REPLY_ROUND + self.started.fetch_add(1, Ordering::Relaxed);
+        let number = self.started.fetch_add(1, Ordering::Relaxed);
         let (sender, incoming) = mpsc::unbounded();
         self.open.lock().insert(number, sender);
         let nodes = send(number).inspect_err(|_| drop(self.open.lock().remove(&number)))?;

@@ -2,8 +2,9 @@
 //! results.
 //!
 //! A message is an encoded command, followed for packets by the payload, which is neither copied
-//! nor inspected. A join, leave or disconnect is followed by its [stamp](super::operation_order), if
-//! it has one; releases before 0.1.7 ignore that. Variants are encoded by position: append, never reorder.
+//! nor inspected. A join, leave or disconnect is followed by its [stamp](super::operation_order),
+//! except on Redis, where nodes have no common clock. Variants are encoded by position: append, never
+//! reorder.
 
 use std::sync::Arc;
 

@@ -58,7 +58,7 @@ pub struct Emitter {
     client: Arc<RpcClient>,
     application: Application,
     namespace: Arc<str>,
-    within: Duration,
+    timeout: Duration,
     detour: Detour,
 }
 
@@ -115,7 +115,7 @@ impl Emitter {
             client: Arc::new(client),
             application: Application::default(),
             namespace: "/".into(),
-            within: DEFAULT_TIMEOUT,
+            timeout: DEFAULT_TIMEOUT,
             detour: Detour::default(),
         })
     }
@@ -144,7 +144,7 @@ impl Emitter {
     #[must_use]
     pub fn timeout(&self, timeout: Duration) -> Self {
         Self {
-            within: timeout,
+            timeout,
             ..self.clone()
         }
     }
@@ -190,30 +190,21 @@ impl Emitter {
     #[doc(hidden)] // for the npm package, whose servers communicate over topics
     pub async fn publish(&self, topic: &str, message: &[u8]) -> Result<u64, ClientError> {
         let value = [&envelope::encode(&topic)[..], message].concat();
-        decode_reply(
-            &self
-                .client
-                .call(Relay::PUBLISH, value.into(), self.within)
-                .await?,
-        )
+        decode_reply(&self.call(Relay::PUBLISH, value).await?)
     }
 
     /// Sends a request to one of the nodes that serve `name`. Returns its reply, or `None` if there is
-    /// no such node. Through a node before 0.1.7, the reply is empty.
+    /// no such node.
     #[doc(hidden)] // for the npm package, whose servers store emitted packets for clients that reconnect
     pub async fn ask(&self, name: &str, value: &[u8]) -> Result<Option<Bytes>, ClientError> {
         let value = [&envelope::encode(&name)[..], value].concat();
-        let reply = match self
-            .client
-            .call(Relay::ASK, value.into(), self.within)
-            .await
-        {
-            // A node older than 0.1.2 does not know this request.
-            Err(ClientError::Refused { .. }) => return Ok(None),
-            reply => reply?,
-        };
+        let reply = self.call(Relay::ASK, value).await?;
         let (is_served, reply): (bool, Bytes) = split_reply(&reply)?;
         Ok(is_served.then_some(reply))
+    }
+
+    async fn call(&self, name: &'static str, value: Vec<u8>) -> Result<Bytes, ClientError> {
+        self.client.call(name, value.into(), self.timeout).await
     }
 
     fn encoded_namespace(&self) -> Vec<u8> {
@@ -223,35 +214,19 @@ impl Emitter {
     /// Sends a query about the selected sockets.
     async fn query(&self, name: &'static str, filter: &SocketFilter) -> Result<Bytes, ClientError> {
         let value = [self.encoded_namespace(), envelope::encode(filter)].concat();
-        self.client.call(name, value.into(), self.within).await
+        self.call(name, value).await
     }
 
     /// Sends a command and returns the number of selected sockets.
     async fn send(&self, command: &RoomCommand, packet: &[u8]) -> Result<u64, ClientError> {
         let value = [
-            &self.encoded_namespace()[..],
+            &envelope::encode(&self.detour)[..],
+            &self.encoded_namespace(),
             &envelope::encode(command),
             packet,
         ]
         .concat();
-        if self.detour != Detour::default() {
-            let value = [envelope::encode(&self.detour), value.clone()].concat();
-            match (self
-                .client
-                .call(Relay::LATE_COMMAND, value.into(), self.within))
-            .await
-            {
-                // A node before 0.1.7 does not know this request, and neither holds nor stamps a command.
-                Err(ClientError::Refused { .. }) => {}
-                reply => return decode_reply(&reply?),
-            }
-        }
-        decode_reply(
-            &self
-                .client
-                .call(Relay::COMMAND, value.into(), self.within)
-                .await?,
-        )
+        decode_reply(&self.call(Relay::COMMAND, value).await?)
     }
 }
 

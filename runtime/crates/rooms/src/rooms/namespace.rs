@@ -393,7 +393,7 @@ impl Namespace {
         selected
     }
 
-    /// See [`Rooms::admit`](super::Rooms::admit). An operation without a stamp always applies.
+    /// See [`Rooms::admit`](super::Rooms::admit). On Redis, an operation has no stamp and always applies.
     pub(super) fn admit(
         &self,
         mut ids: Vec<Arc<str>>,
@@ -501,9 +501,7 @@ impl Namespace {
         if shared.read(|state, _| state.is_interest_confirmed(version)) {
             return;
         }
-        // A release before 0.1.8 routes only by the writes that it has applied.
-        let confirmed = shared.wait_for_interest(version, PeerWait::Prompt);
-        join(confirmed, shared.wait_for_replication()).await;
+        shared.wait_for_interest(version, PeerWait::Prompt).await;
         let behind: Vec<_> = shared.read(|state, _| {
             (state.confirmations())
                 .filter(|(_, confirmed, _)| *confirmed < version)

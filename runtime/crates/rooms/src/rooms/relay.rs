@@ -52,7 +52,7 @@ pub struct Relay {
 const MAX_STALLED: usize = 64;
 
 /// What has become of a command before it reaches the relay.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Detour {
     /// The nodes that get it by another route.
     pub(super) skipped: BTreeSet<String>,
@@ -68,12 +68,8 @@ struct Sent {
 }
 
 impl Relay {
-    /// Executes a command. The value is the namespace, followed by an `RoomCommand`.
+    /// Executes a command. The value is a `Detour`, the namespace, a `RoomCommand` and its packet.
     pub const COMMAND: &str = "rooms.order";
-
-    /// Executes a command that has first taken another route. The value is a `Detour`, followed by that
-    /// of [`COMMAND`](Self::COMMAND).
-    pub const LATE_COMMAND: &str = "rooms.order.late";
 
     /// Fetches the details of sockets. The value is the namespace, followed by a `SocketFilter`.
     pub const SOCKETS: &str = "rooms.sockets";
@@ -106,27 +102,16 @@ impl Relay {
     /// Sends a command to the affected nodes and returns a future that waits for their
     /// confirmations.
     pub fn execute(&self, value: &Bytes, timeout: Duration) -> BoxFuture<'static, ClientReply> {
-        reply_to(self.send(value, &Detour::default(), timeout))
+        match self.send(value, timeout) {
+            Ok(sent) => wait_for_results(sent).boxed(),
+            Err(failure) => ready(Err(failure)).boxed(),
+        }
     }
 
-    /// Like [`execute`](Self::execute), for [`LATE_COMMAND`](Self::LATE_COMMAND).
-    pub fn execute_late(
-        &self,
-        value: &Bytes,
-        timeout: Duration,
-    ) -> BoxFuture<'static, ClientReply> {
-        let opened = envelope::decode::<Detour>(value).map_err(ClientFailure::refused);
-        reply_to(opened.and_then(|(detour, value)| self.send(&value, &detour, timeout)))
-    }
-
-    fn send(
-        &self,
-        value: &Bytes,
-        detour: &Detour,
-        timeout: Duration,
-    ) -> Result<Sent, ClientFailure> {
+    fn send(&self, value: &Bytes, timeout: Duration) -> Result<Sent, ClientFailure> {
+        let (detour, value) = envelope::decode::<Detour>(value).map_err(ClientFailure::refused)?;
         let (namespace, command_and_packet) =
-            envelope::decode::<String>(value).map_err(ClientFailure::refused)?;
+            envelope::decode::<String>(&value).map_err(ClientFailure::refused)?;
         let namespace = normalize_name(&namespace).map_err(ClientFailure::refused)?;
         let (command, packet) =
             envelope::decode::<RoomCommand>(&command_and_packet).map_err(ClientFailure::refused)?;
@@ -325,13 +310,6 @@ impl Relay {
             self.me.clone(),
             namespace,
         )
-    }
-}
-
-fn reply_to(sent: Result<Sent, ClientFailure>) -> BoxFuture<'static, ClientReply> {
-    match sent {
-        Ok(sent) => wait_for_results(sent).boxed(),
-        Err(failure) => ready(Err(failure)).boxed(),
     }
 }
 

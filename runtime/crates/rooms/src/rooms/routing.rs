@@ -150,7 +150,7 @@ impl Targets {
     }
 
     /// The recipients of a command without a reply.
-    pub(crate) fn into_recipients(mut self) -> Recipients {
+    pub(super) fn into_recipients(mut self) -> Recipients {
         if let Recipients::Nodes(nodes) = &mut self.linked {
             nodes.extend(self.held.into_iter().chain(self.others));
         }

@@ -24,14 +24,11 @@ pub(super) enum AdapterCommand {
         round: u64,
         timeout_ms: Option<u64>,
     },
-    Join(BroadcastOptions, Vec<Room>),
-    Leave(BroadcastOptions, Vec<Room>),
-    Disconnect(BroadcastOptions),
+    /// An operation with its [stamp](crate::rooms::operation_order), which is the sender's
+    /// `Dispatcher::cluster_time`.
+    Operate(BroadcastOptions, Operation, Option<WallMs>),
     Rooms(BroadcastOptions),
     Sockets(BroadcastOptions),
-    /// An operation with its [stamp](crate::rooms::operation_order). It replaces `Join`, `Leave` and
-    /// `Disconnect` for servers from 0.1.7 on.
-    Stamped(BroadcastOptions, Operation, WallMs),
 }
 
 /// A change to the selected sockets.
@@ -40,21 +37,6 @@ pub(super) enum Operation {
     Join(Vec<Room>),
     Leave(Vec<Room>),
     Disconnect,
-}
-
-impl AdapterCommand {
-    pub(super) fn operation(
-        options: BroadcastOptions,
-        operation: Operation,
-        stamp: Option<WallMs>,
-    ) -> Self {
-        match (operation, stamp) {
-            (operation, Some(stamp)) => Self::Stamped(options, operation, stamp),
-            (Operation::Join(rooms), None) => Self::Join(options, rooms),
-            (Operation::Leave(rooms), None) => Self::Leave(options, rooms),
-            (Operation::Disconnect, None) => Self::Disconnect(options),
-        }
-    }
 }
 
 /// Encodes a value for another server and enforces `max_message_bytes`.
@@ -90,15 +72,16 @@ mod tests {
                 },
                 1,
             ),
-            (AdapterCommand::Join(all(), vec!["red".into()]), 2),
-            (AdapterCommand::Leave(all(), vec!["red".into()]), 3),
-            (AdapterCommand::Disconnect(all()), 4),
-            (AdapterCommand::Rooms(all()), 5),
-            (AdapterCommand::Sockets(all()), 6),
             (
-                AdapterCommand::Stamped(all(), Operation::Disconnect, WallMs(1)),
-                7,
+                AdapterCommand::Operate(
+                    all(),
+                    Operation::Join(vec!["red".into()]),
+                    Some(WallMs(1)),
+                ),
+                2,
             ),
+            (AdapterCommand::Rooms(all()), 3),
+            (AdapterCommand::Sockets(all()), 4),
         ];
         for (command, number) in cases {
             let encoded = codec::encode_user(&command).expect("the command encodes");

@@ -16,10 +16,9 @@ use socketioxide_core::adapter::{BroadcastOptions, SocketEmitter};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::command::{AdapterCommand, Operation, encode};
+use super::command::{AdapterCommand, encode};
 use super::{GapCallback, HeadcountAdapter};
 use crate::rooms::Relay;
-use crate::rooms::ack_collector::FIRST_INLINE_REPLY_ROUND;
 use crate::rooms::command_queue::CommandQueue;
 use headcount_rpc::transport::Recipients;
 use headcount_rpc::{
@@ -173,17 +172,8 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         };
         let sent = match command {
             AdapterCommand::Broadcast(options, packet) => self.local.broadcast(packet, options),
-            AdapterCommand::Stamped(options, operation, stamp) => {
-                self.apply(&options, &operation, Some(stamp))
-            }
-            AdapterCommand::Disconnect(options) => {
-                self.apply(&options, &Operation::Disconnect, None)
-            }
-            AdapterCommand::Join(options, rooms) => {
-                self.apply(&options, &Operation::Join(rooms), None)
-            }
-            AdapterCommand::Leave(options, rooms) => {
-                self.apply(&options, &Operation::Leave(rooms), None)
+            AdapterCommand::Operate(options, operation, stamp) => {
+                self.apply(&options, &operation, stamp)
             }
             AdapterCommand::Rooms(options) => {
                 send_reply(responder, &self.local.rooms(options));
@@ -224,7 +214,7 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         while let Some(ack) = acks.next().await {
             clients -= 1;
             match encode(&ack, self.dispatcher.limits()) {
-                Ok(ack) if clients == 0 && round >= FIRST_INLINE_REPLY_ROUND => {
+                Ok(ack) if clients == 0 => {
                     return responder.reply(ack.into());
                 }
                 Ok(ack) => {

@@ -28,7 +28,6 @@ use std::time::Duration;
 use futures::future::Shared;
 use headcount_cluster::platform::executor;
 use headcount_presence::pubsub::Delivery;
-use headcount_presence::pubsub::direct::Route;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use socketioxide_core::Sid;
@@ -180,14 +179,9 @@ impl From<SocketIoError> for AdapterError {
 impl<E: SocketEmitter> HeadcountAdapter<E> {
     /// Sends a command to other servers, or holds it for them. It does not wait for the network. An
     /// error concerns only some servers, so the caller still executes the command locally.
-    fn send(
-        &self,
-        to: &Recipients,
-        command: &AdapterCommand,
-        delivery: Delivery,
-    ) -> Result<(), SocketIoError> {
+    fn send(&self, command: &AdapterCommand, delivery: Delivery) -> Result<(), SocketIoError> {
         let command = encode(command, self.dispatcher.limits())?;
-        match (self.dispatcher).send_message(to, &self.name, &[&command], delivery) {
+        match (self.dispatcher).send_message(&Recipients::All, &self.name, &[&command], delivery) {
             // That server has usually crashed. If it has not, it gets a gap when it returns.
             Ok(()) | Err(RequestError::Unreachable { .. }) => Ok(()),
             Err(error) => Err(error.into()),
@@ -208,7 +202,7 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
             Delivery::Resumable
         };
         let command = AdapterCommand::Broadcast(options.clone(), packet.clone());
-        self.send(&Recipients::All, &command, delivery)
+        self.send(&command, delivery)
     }
 
     /// Applies an operation on all servers of the namespace, unless `options` are local.
@@ -221,18 +215,8 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         if options.is_local(self.local.server_id()) {
             return (self.apply(options, operation, stamp), Ok(()));
         }
-        let (old, new): (Vec<Route>, Vec<Route>) =
-            (self.dispatcher.route(&self.name).into_iter()).partition(|it| it.is_old);
-        let send_to = |to, stamp| {
-            let command = AdapterCommand::operation(options.clone(), operation.clone(), stamp);
-            self.send(&to, &command, Delivery::Resumable)
-        };
-        let sent = if old.is_empty() {
-            send_to(Recipients::All, stamp)
-        } else {
-            let [old, new] = [old, new].map(|it| Targets::all(it).into_recipients());
-            send_to(old, None).and(send_to(new, stamp))
-        };
+        let command = AdapterCommand::Operate(options.clone(), operation.clone(), stamp);
+        let sent = self.send(&command, Delivery::Resumable);
         (self.apply(options, operation, stamp), sent)
     }
 
