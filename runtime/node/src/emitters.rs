@@ -91,42 +91,36 @@ fn lookup(emitter_id: u32) -> Result<(Emitter, Arc<EventQueue>), CodedError> {
 /// Selects the sockets in the rooms `to`, or all sockets if it is empty.
 fn selection(
     emitter: &Emitter,
-    application: Option<String>,
+    application: String,
     namespace: String,
     to: Vec<String>,
     except: Vec<String>,
 ) -> Selection<Emitter> {
-    let emitter = emitter.application(application.unwrap_or_default());
+    let emitter = emitter.application(application);
     let all = emitter.namespace(namespace).all().except(except);
     if to.is_empty() { all } else { all.to(to) }
 }
 
-/// Sends a request to one of the nodes that serve `name`. The result is 1 if there is such a node,
-/// otherwise 0. A caller that `wants_reply` gets that node's reply instead of 1. `milliseconds`
-/// replaces the default timeout.
+/// Sends a request to one of the nodes that serve `name`. The result is its reply, or null if there is
+/// no such node.
 #[napi]
 pub fn ask_server(
     emitter_id: u32,
     name: String,
     request: Data,
     call: CallId,
-    milliseconds: Option<u32>,
-    wants_reply: Option<bool>,
+    milliseconds: u32,
 ) -> Result<(), CodedError> {
-    let (mut emitter, queue) = lookup(emitter_id)?;
-    if let Some(milliseconds) = milliseconds {
-        emitter = emitter.timeout(Duration::from_millis(milliseconds.into()));
-    }
+    let (emitter, queue) = lookup(emitter_id)?;
+    let emitter = emitter.timeout(Duration::from_millis(milliseconds.into()));
     RUNTIME.spawn(async move {
         let asked = emitter.ask(&name, &request).await;
         queue.complete(
             call,
             asked
                 .map(|reply| match reply {
-                    Some(reply) if wants_reply == Some(true) => {
-                        ReturnValue::from_bytes(&reply, false)
-                    }
-                    reply => ReturnValue::Number(f64::from(u8::from(reply.is_some()))),
+                    Some(reply) => ReturnValue::from_bytes(&reply, false),
+                    None => ReturnValue::Null,
                 })
                 .map_err(|error| client_error(&error)),
         );
@@ -146,7 +140,7 @@ pub fn emit_packet(
     is_volatile: bool,
     packet: Data,
     call: CallId,
-    application: Option<String>,
+    application: String,
 ) -> Result<(), CodedError> {
     let (emitter, queue) = lookup(emitter_id)?;
     let selected = selection(&emitter, application, namespace, to, except);
@@ -207,12 +201,12 @@ pub fn order(
     operation: String,
     arguments: Vec<String>,
     call: CallId,
-    application: Option<String>,
-    skipped: Option<Vec<String>>,
-    age_ms: Option<u32>,
+    application: String,
+    skipped: Vec<String>,
+    age_ms: u32,
 ) -> Result<(), CodedError> {
     let (emitter, queue) = lookup(emitter_id)?;
-    let emitter = emitter.with_detour(skipped.unwrap_or_default(), age_ms.unwrap_or(0));
+    let emitter = emitter.with_detour(skipped, age_ms);
     let selected = selection(&emitter, application, namespace, to, except);
     RUNTIME.spawn(async move {
         let result = match operation.as_str() {

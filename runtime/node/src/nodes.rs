@@ -72,11 +72,9 @@ pub fn start(
     options: String,
     wake: Wake,
     call: CallId,
-    // Optional, because upgrade tests run the JavaScript of earlier releases on this module.
-    variables: Option<Variables>,
+    variables: Variables,
 ) -> Result<u32, CodedError> {
-    let variables =
-        (variables.into_iter().flatten()).map(|(name, value)| (name.into(), value.into()));
+    let variables = (variables.into_iter()).map(|(name, value)| (name.into(), value.into()));
     let config = Layers::new()
         .text("options", &options)
         .and_then(|layers| layers.environment(variables))

@@ -105,8 +105,8 @@ pub fn close_rooms(rooms: u32) {
 /// Registers a local socket and its `data` with all nodes.
 ///
 /// Operations from Rust servers and emitters arrive as items of `stream`: a packet, or the rooms
-/// that the socket was added to (1) or removed from (0). If it `wants_gaps`, a number reports lost
-/// packets, where zero means an unknown count. The stream ends when they disconnect the socket.
+/// that the socket was added to (1) or removed from (0). A number reports lost packets, where
+/// zero means an unknown count. The stream ends when they disconnect the socket.
 /// Operations that were sent well before `connected_at`, a cluster time, do not apply to it.
 #[napi]
 pub fn connect_socket(
@@ -114,7 +114,6 @@ pub fn connect_socket(
     id: String,
     data: Data,
     stream: CallId,
-    wants_gaps: Option<bool>,
     connected_at: Option<f64>,
 ) -> Result<(), CodedError> {
     with_rooms(rooms, |rooms, open| {
@@ -147,9 +146,7 @@ pub fn connect_socket(
                             ReturnValue::List(rooms),
                         ])
                     }
-                    SocketEvent::Gap { missed } if wants_gaps == Some(true) => {
-                        ReturnValue::Number(missed as f64)
-                    }
+                    SocketEvent::Gap { missed } => ReturnValue::Number(missed as f64),
                     _ => continue,
                 };
                 queue.wait_for_capacity().await;

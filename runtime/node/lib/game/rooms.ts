@@ -132,7 +132,7 @@ export class Rooms extends Chosen {
   /** Registers a client with this node. Each connection needs a unique id. */
   connect(id: string, callbacks: SocketCallbacks, data: Data = ""): RoomSocket {
     const socket = nextCallId();
-    native.connectSocket(this.handle, id, data, socket, true);
+    native.connectSocket(this.handle, id, data, socket);
     const connected = new RoomSocket(id, socket, this.dispatcher);
     this.dispatcher.listen(socket, {
       item: (packet) => {

@@ -151,7 +151,7 @@ export interface Native {
   releaseLock(stream: number): void;
 
   openRooms(node: number, namespace: string, call: number, application: string | undefined): number;
-  connectSocket(rooms: number, id: string, data: Data, stream: number, wantsGaps: boolean, connectedAt?: number): void;
+  connectSocket(rooms: number, id: string, data: Data, stream: number, connectedAt?: number): void;
   admitOperation(
     rooms: number,
     operation: "join" | "leave" | "disconnect",
@@ -239,8 +239,8 @@ export interface Native {
     args: string[],
     call: number,
     application: string,
-    skippedNodes?: string[],
-    ageMs?: number,
+    skippedNodes: string[],
+    ageMs: number,
   ): void;
   emitPacket(
     emitter: number,
@@ -252,14 +252,7 @@ export interface Native {
     call: number,
     application: string,
   ): void;
-  askServer(
-    emitter: number,
-    name: string,
-    request: Data,
-    call: number,
-    milliseconds?: number,
-    wantsReply?: boolean,
-  ): void;
+  askServer(emitter: number, name: string, request: Data, call: number, milliseconds: number): void;
   emitToServers(emitter: number, topic: string, event: Data, call: number): void;
   reservedEvents(): string[];
   shortName(node: string): string;

@@ -218,7 +218,7 @@ export class EmitterConnection {
 
   async #askServer(name: string, request: Batch): Promise<Accepted | undefined> {
     const result = await this.#client.request((handle, call) =>
-      native.askServer(handle, name, encode(request), call, REQUEST_TIMEOUT_MS, true),
+      native.askServer(handle, name, encode(request), call, REQUEST_TIMEOUT_MS),
     );
     this.#prober.replied(name);
     return typeof result === "string" ? { reply: JSON.parse(result) } : undefined;

@@ -55,7 +55,7 @@ export class Sockets {
     let socket = this.#sockets.get(id);
     if (socket === undefined) {
       socket = nextCallId();
-      native.connectSocket(this.#handle, id, "", socket, true, listener.connectedAt());
+      native.connectSocket(this.#handle, id, "", socket, listener.connectedAt());
       this.#sockets.set(id, socket);
       this.#dispatcher.listen(socket, {
         item: (packet) =>
