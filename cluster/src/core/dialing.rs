@@ -15,7 +15,7 @@ use tracing::{debug, warn};
 
 use super::{Core, Output, Phase, Timer};
 use crate::link::Link;
-use crate::link::handshake::{GoneNotice, Hello, Intent, Refusal};
+use crate::link::handshake::{GoneNotice, Hello, HelloReply, Intent, Refusal};
 use crate::primitives::backoff::Backoff;
 use crate::primitives::id::{NodeId, Origin};
 use crate::primitives::member::Member;
@@ -42,6 +42,15 @@ pub enum DialResult {
     PortClosed(String),
     /// No headcount node answered, for any other reason.
     Unreachable(String),
+}
+
+impl From<HelloReply> for DialResult {
+    fn from(reply: HelloReply) -> Self {
+        match reply {
+            HelloReply::Accepted { member, version } => Self::Accepted(member, version),
+            HelloReply::Refused(refusal) => Self::Refused(refusal),
+        }
+    }
 }
 
 /// A dial in progress.

@@ -56,10 +56,7 @@ impl DialError {
 pub(crate) async fn dial(hub: Rc<Hub>, number: u64, to: SocketAddr, hello: Box<Hello>) {
     hub.events.drained().await;
     let (stream, result) = match handshake(&hub, to, &hello).await {
-        Ok((stream, HelloReply::Accepted { member, version })) => {
-            (Some(stream), DialResult::Accepted(member, version))
-        }
-        Ok((_, HelloReply::Refused(refusal))) => (None, DialResult::Refused(refusal)),
+        Ok((stream, reply)) => (Some(stream), reply.into()),
         Err(error) => (None, error.into_result()),
     };
     let link = hub.drive(|core, now| core.handle_dial_result(now, number, result));
