@@ -22,7 +22,7 @@ use crate::stars;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A player who reloads the page within this time has not left.
-const LINGER: Duration = Duration::from_secs(2);
+const RECONNECT_WINDOW: Duration = Duration::from_secs(2);
 
 /// The rate limit: the minimum time between one browser's requests. It does not delay other
 /// players.
@@ -62,8 +62,12 @@ async fn run_session(node: &Node, player: Player, socket: &mut WebSocket) -> Res
     let Player { name, room } = player;
     let topic = format!("room:{room}");
     let presence = node.presence();
-    // The player is present until this is dropped and has lingered, or until the server dies.
-    let session = node.roster(&topic).linger(LINGER).track(&name, &()).await?;
+    // The player stays for the reconnect window after this is dropped or the server dies.
+    let session = node
+        .roster(&topic)
+        .reconnect_window(RECONNECT_WINDOW)
+        .track(&name, &())
+        .await?;
     let me = session.reference().to_string();
     let mut players = presence.watch_presences(&topic).await?;
     let mut servers = presence.watch_presences("servers").await?;

@@ -24,7 +24,6 @@ pub mod types;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::api::sorted_index::{LiveIndex, SortedScores};
-    pub use crate::api::track::login_changes::LoginChanges;
     pub use crate::collections::blob::Blob;
     #[cfg(debug_assertions)]
     pub use crate::collections::work::visited_entries;
@@ -45,8 +44,8 @@ pub mod internal {
     pub use crate::replica::commands::rewrite::ListEdit;
     pub use crate::replica::commands::streams::StreamView;
     pub use crate::replica::presences::keys::{
-        COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX, LOGIN_PREFIX, client_presence_location,
-        join_names, mark_field, marks_key, parse_field, session_field, split_names, topic_key,
+        COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX, client_presence_location, join_names,
+        mark_field, marks_key, parse_field, session_field, split_names, topic_key,
     };
     pub use crate::replica::presences::login::{Login, LoginTime, SessionOptions};
     pub use crate::replica::presences::mark::{Cause, Departure, Mark};

@@ -219,8 +219,7 @@ impl RedisNode {
     ///
     /// # Errors
     /// [`Error::Backend`] if this did not finish within five command timeouts. The message says
-    /// what remains and when it will be removed. It also fails if a roster's sessions could not be made
-    /// to linger.
+    /// what remains and when it will be removed.
     pub async fn leave(self) -> Result<(), Error> {
         self.rosters.leave().await;
         self.inner.leave().await

@@ -26,7 +26,7 @@ const LAYERS: [(&str, &str); 7] = [
     (LOCKS, "store topology lease wait_queue lock"),
     (
         GAME,
-        "copies services key_listener players leaderboard actors+matchmaking",
+        "copies services key_listener leaderboard actors+matchmaking",
     ),
     (
         "runtime",

@@ -50,7 +50,7 @@ impl ActorHandle {
         drop(self.shared.write(|state, _| state.close()));
     }
 
-    /// Ends the rule of release 0.1.3 for sorted sets. The node must be ready.
+    /// Ends the rule by which sorted sets stored by release 0.1.3 are read. The node must be ready.
     pub async fn end_legacy_sorted_sets(&self) {
         _ = self.lifecycle.send(EndLegacySortedSets).await;
     }

@@ -125,7 +125,6 @@ impl Subscribe {
 #[rtype(result = "Result<Forwarding>")]
 pub struct WatchPresences {
     topic: Bytes,
-    leave_delay: Option<Duration>,
     recipient: Recipient<Diff>,
 }
 
@@ -135,16 +134,8 @@ impl WatchPresences {
     pub fn new(topic: impl Arg, recipient: Recipient<Diff>) -> Self {
         Self {
             topic: copy(&topic),
-            leave_delay: None,
             recipient,
         }
-    }
-
-    /// Like [`PresenceDiffs::delay_leaves`].
-    #[must_use]
-    pub fn delay_leaves(mut self, delay: Duration) -> Self {
-        self.leave_delay = Some(delay);
-        self
     }
 
     /// Opens the stream with `watch`, and forwards on this thread.
@@ -153,11 +144,7 @@ impl WatchPresences {
         self,
         watch: impl AsyncFnOnce(Bytes) -> Result<PresenceDiffs>,
     ) -> Result<Forwarding> {
-        let mut diffs = watch(self.topic).await?;
-        if let Some(delay) = self.leave_delay {
-            diffs = diffs.delay_leaves(delay);
-        }
-        Ok(Forwarding::start(diffs, self.recipient))
+        Ok(Forwarding::start(watch(self.topic).await?, self.recipient))
     }
 }
 

@@ -70,8 +70,7 @@ use crate::types::values::Values;
 ///   node first applies everything that the calling node wrote before the call.
 /// - A caller that gets a reply sees what the key's previous users had written before they changed
 ///   it: the next holder of a lock reads the previous holder's writes, and the consumer of a job
-///   reads the producer's. This includes their atomic commands on other home nodes. It requires
-///   release 0.1.3 or later on all nodes.
+///   reads the producer's. This includes their atomic commands on other home nodes.
 /// - If the home node fails, the call is retried on the next home node with the same call ID once
 ///   the failure is detected. The new home node first catches up with all remaining nodes. A
 ///   command is therefore not executed again, nor an element popped again, if any of them has
@@ -378,8 +377,7 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// ```
     ///
     /// # Errors
-    /// Those of `incrby`, and [`Error::InvalidExpiry`] unless `seconds` is positive. Through an
-    /// [`atomic`](Self::atomic) handle, [`Error::RefusedByHome`] if the home node is older than 0.1.9.
+    /// Those of `incrby`, and [`Error::InvalidExpiry`] unless `seconds` is positive.
     fn incrby_expire_nx(
         &self,
         key: impl Arg,

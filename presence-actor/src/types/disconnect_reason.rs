@@ -1,6 +1,6 @@
 //! Why a socket or a player's session has ended.
 
-/// Why a `Socket` or a `PlayerSession` has ended. It tells a server whether the client should
+/// Why a `Socket` or a roster's session has ended. It tells a server whether the client should
 /// reconnect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -8,7 +8,7 @@ pub enum DisconnectReason {
     /// A server or an emitter called `disconnect` on a selection that included the socket.
     /// The client should not reconnect.
     Requested,
-    /// A later login to the same account has replaced the session.
+    /// A later login of the same player has replaced the session.
     Replaced,
     /// This node is leaving or has stopped. The client should reconnect to another server.
     NodeStopped,

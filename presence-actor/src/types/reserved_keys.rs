@@ -132,7 +132,7 @@ keys! {
         restore: Skipped, acl: Protected, memory: Limited;
 
     // Players and leaderboards
-    /// The prefix of each account's key, whose fields are its logins.
+    /// The player sessions that releases up to 0.1.9 have stored, in a key for each account.
     LOGIN_PREFIX: &str = "headcount:player:1:",
         restore: Skipped, acl: Open, memory: Limited;
     /// The replica runs `update_award_records` when a leaderboard is written, also by a Redis client.

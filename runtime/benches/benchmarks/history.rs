@@ -1,9 +1,9 @@
-//! Benchmarks of topic history and of friends' online status.
+//! The benchmark of topic history.
 //!
-//! `cargo bench -p headcount --all-features -- history [publish|friends]`. `publish` compares a
-//! publish to a full history with an atomic counter, from one of three nodes on loopback. The two
-//! take short turns, so that both see the same load on the machine, and the median of the turns is
-//! shown. Processor time is that of all three nodes, and needs Linux.
+//! `cargo bench -p headcount --all-features -- history` compares a publish to a full history with an
+//! atomic counter, from one of three nodes on loopback. The two take short turns, so that both see
+//! the same load on the machine, and the median of the turns is shown. Processor time is that of all
+//! three nodes, and needs Linux.
 
 #![allow(clippy::unwrap_used)] // a failure ends the benchmark
 
@@ -19,25 +19,16 @@ const CALLS_PER_TURN: usize = 600;
 const TOPICS: usize = 60;
 const MAX_LEN: usize = 10;
 const MESSAGE: &[u8; 100] = &[7; 100];
-const FRIENDS: usize = 200;
-const ROUNDS: usize = 101;
 
-pub(crate) fn run(args: &[String]) {
-    let filter = args.iter().find(|arg| !arg.starts_with('-'));
-    let is_selected = |name: &str| filter.is_none_or(|it| name.contains(it.as_str()));
+pub(crate) fn run(_: &[String]) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     runtime.unwrap().block_on(async {
-        if is_selected("publish") {
-            println!("{:<50}{:>24}{:>24}", "", "processor us", "elapsed us");
-            println!("{:<50}{}", "", " counter publish   ratio".repeat(2));
-            publish(HomeRequires::Any).await;
-            publish(HomeRequires::Majority).await;
-        }
-        if is_selected("friends") {
-            friends().await;
-        }
+        println!("{:<50}{:>24}{:>24}", "", "processor us", "elapsed us");
+        println!("{:<50}{}", "", " counter publish   ratio".repeat(2));
+        publish(HomeRequires::Any).await;
+        publish(HomeRequires::Majority).await;
     });
 }
 
@@ -120,39 +111,4 @@ fn processor_us() -> f64 {
     let stats = threads.filter_map(|it| std::fs::read_to_string(it.path().join("schedstat")).ok());
     let nanoseconds = stats.filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok());
     nanoseconds.sum::<f64>() / 1e3
-}
-
-async fn friends() {
-    let node = start("a", None).await;
-    let players = node.players();
-    let mut sessions = Vec::new();
-    println!("{FRIENDS} friends, all online; microseconds, fastest of {ROUNDS} rounds");
-    for online in [1_000, 100_000] {
-        for n in sessions.len()..online {
-            sessions.push(players.login(n.to_string(), "lobby").await.unwrap());
-        }
-        let friends = (0..online).step_by(online / FRIENDS);
-        let friends: Vec<String> = friends.map(|n| n.to_string()).collect();
-        let query = time(async || assert_eq!(players.online(&friends).unwrap().len(), FRIENDS));
-        let query = query.await;
-        let follow = time(async || {
-            let mut changes = players.follow(&friends).unwrap();
-            for _ in 0..FRIENDS {
-                changes.recv().await.unwrap();
-            }
-        });
-        let follow = follow.await;
-        println!("{online:>7} online: online {query:.0}, follow and first statuses {follow:.0}");
-    }
-}
-
-/// The shortest time of a call, in microseconds. Other load on the machine affects it least.
-async fn time(call: impl AsyncFn()) -> f64 {
-    let mut times = Vec::new();
-    for _ in 0..ROUNDS {
-        let started = Instant::now();
-        call().await;
-        times.push(started.elapsed().as_secs_f64() * 1e6);
-    }
-    times.into_iter().fold(f64::INFINITY, f64::min)
 }

@@ -1,9 +1,4 @@
-//! Players: logins, online status and leaderboards.
-//!
-//! [`Players`] gives each account one [`PlayerSession`] in the cluster, and reports when friends
-//! log in or out. A [`Leaderboard`] ranks players by score.
+//! Leaderboards, which rank players by score. A [`Roster`](crate::Roster) lists who is online.
 
 #[doc(inline)]
-pub use headcount_game::{
-    Leaderboard, LeaderboardEntry, PlayerSession, Players, StatusChange, StatusChanges,
-};
+pub use headcount_game::{Leaderboard, LeaderboardEntry};

@@ -17,7 +17,7 @@ use crate::membership::{MemberState, NodeId};
 use crate::requests::RequestError;
 use crate::{Config, Node, VERSION};
 
-/// The body of a request that needs no findings. Nodes before 0.1.6 ignore it.
+/// The body of a request that needs no findings.
 const ONLY_SETTINGS: &[u8] = b"settings";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(2);

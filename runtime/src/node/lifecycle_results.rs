@@ -32,8 +32,7 @@ pub struct LeaveReport {
     /// grace period ends.
     pub unconfirmed: Vec<NodeId>,
     /// The number of this node's latest writes that no peer had acknowledged when it announced the
-    /// leave. A peer that acknowledged the leave may still have received them. It also counts each
-    /// session that should [linger](crate::Roster::linger), and for which the node could not write that.
+    /// leave. A peer that acknowledged the leave may still have received them.
     #[doc(alias = "unreplicated_writes")]
     pub unheard_writes: u64,
 }

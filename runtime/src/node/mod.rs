@@ -26,7 +26,6 @@ use headcount_cluster::platform::executor;
 use headcount_cluster::platform::sync_stream::SyncStream;
 use headcount_cluster::primitives::limits::MAX_CLIENTS;
 use headcount_cluster::{Member, MemberDetails, NodeId, WallMs};
-use headcount_game::Players;
 use headcount_game::actors::durable_rooms::DurableRooms;
 use headcount_game::actors::{Actors, Hosted, Matchmaking};
 use headcount_game::leaderboard::Leaderboard;
@@ -305,11 +304,6 @@ impl Node {
         } else {
             executor::with_background(opening).await
         }
-    }
-
-    /// Returns a handle to the cluster's players: their sessions, and which of them are online.
-    pub fn players(&self) -> Players {
-        Players::new(&self.services)
     }
 
     /// Returns the adapter state that `socketioxide` servers need to reach each other's clients.

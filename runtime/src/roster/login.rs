@@ -15,9 +15,7 @@ use super::{Guard, Roster};
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Options {
     /// For how long a session is away.
-    pub(super) linger: Duration,
-    /// Whether that also follows the loss of its server.
-    pub(super) survives_crash: bool,
+    pub(super) window: Duration,
     pub(super) reports_offline: bool,
     pub(super) is_exclusive: bool,
 }
@@ -31,22 +29,13 @@ pub(super) struct PendingLogin {
 
 impl Options {
     fn for_reference(self) -> Result<SessionOptions> {
-        if self.linger > SessionOptions::MAX_WINDOW {
-            let name = if self.survives_crash {
-                "reconnect_window"
-            } else {
-                "linger"
-            };
-            let allowed = "at most ten minutes";
+        if self.window > SessionOptions::MAX_WINDOW {
+            let (name, allowed) = ("reconnect_window", "at most ten minutes");
             return Err(Error::InvalidDuration { name, allowed });
         }
-        let seconds = self.linger.as_secs() + u64::from(self.linger.subsec_nanos() > 0);
+        let seconds = self.window.as_secs() + u64::from(self.window.subsec_nanos() > 0);
         Ok(SessionOptions {
-            window_seconds: if self.survives_crash {
-                seconds as u16
-            } else {
-                0
-            },
+            window_seconds: seconds as u16,
             lingers: seconds > 0,
             is_marked: self.reports_offline,
         })
@@ -95,7 +84,7 @@ impl<M> Roster<M> {
         if exclusive_in.is_some() {
             Box::pin(self.presence.precede_later_logins(login.time)).await;
         }
-        tracked.hand_over(self.options.linger)?;
+        tracked.hand_over(self.options.window)?;
         if self.options.reports_offline {
             services.note_mark(roster);
         }

@@ -132,7 +132,7 @@ impl<M> Roster<M> {
     ///
     /// After the loss of a server, the window counts from its detection, and is rounded up to whole
     /// seconds. A server that returns after the window still restores its sessions, which can overfill a
-    /// room. Nodes before 0.1.9 keep no session through a crash.
+    /// room.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -149,16 +149,7 @@ impl<M> Roster<M> {
     /// ```
     #[must_use]
     pub fn reconnect_window(mut self, window: Duration) -> Self {
-        (self.options.linger, self.options.survives_crash) = (window, true);
-        self
-    }
-
-    /// Like [`reconnect_window`](Self::reconnect_window), but only after a drop or a graceful leave. The
-    /// sessions of a server that crashes or is unreachable end at once, and so do those that are dropped
-    /// while most nodes are unreachable. A handle has one of the two, and the later call wins.
-    #[must_use]
-    pub fn linger(mut self, duration: Duration) -> Self {
-        (self.options.linger, self.options.survives_crash) = (duration, false);
+        self.options.window = window;
         self
     }
 
@@ -352,7 +343,7 @@ impl<M> Roster<M> {
     ///
     /// It waits as [`Guard::end`] does. A server that is paused or cut off ends its guards when it
     /// returns, if that is within an hour. A later login is spared, so to ban a player, refuse that
-    /// yourself. Nodes before 0.1.9 do not notify their guards.
+    /// yourself.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

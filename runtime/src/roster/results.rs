@@ -24,8 +24,8 @@ pub struct Session<M> {
     /// values that it cannot decode.
     pub meta: Option<M>,
     /// Whether it has lost its connection or its server, and is kept for the roster's
-    /// [`reconnect_window`](super::Roster::reconnect_window) or `linger` time. Messages to its player do
-    /// not reach it. JSON has this field only if it is `true`.
+    /// [`reconnect_window`](super::Roster::reconnect_window). Messages to its player do not
+    /// reach it. JSON has this field only if it is `true`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub away: bool,
 }

@@ -4,7 +4,6 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::platform::executor;
@@ -40,8 +39,7 @@ impl<M> Follower<M> {
         self.players.add(key.as_ref().as_bytes())
     }
 
-    /// Stops following a player. If they are listed, the next update has them in `gone`, without a
-    /// delay.
+    /// Stops following a player. If they are listed, the next update has them in `gone`.
     pub fn remove(&mut self, key: impl AsRef<str>) {
         self.players.remove(key.as_ref().as_bytes());
     }
@@ -52,16 +50,6 @@ macro_rules! stream_of_updates {
         impl<M> $name<M> {
             pub(super) fn new(players: $players, decoding: Decoding<M>) -> Self {
                 Self { players, decoding }
-            }
-
-            /// Reports that a player has gone only if they have not returned after `delay`. A page
-            /// reload, or a move to another server after a crash, then shows only as new sessions in
-            /// `players`, and does not change `count`. Other streams, reads and seats are not
-            /// delayed.
-            #[must_use]
-            pub fn delay_leaves(mut self, delay: Duration) -> Self {
-                self.players.set_delay(delay);
-                self
             }
         }
 

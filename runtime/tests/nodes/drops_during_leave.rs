@@ -20,7 +20,7 @@ type Guards = Vec<Box<dyn Send>>;
 async fn roster_guards(node: &AnyNode, round: &str) -> Guards {
     let roster = |name| node.roster::<()>(format!("{round} {name}"));
     let rosters = [
-        roster("linger").linger(LONG),
+        roster("away").reconnect_window(LONG),
         roster("window")
             .reconnect_window(LONG)
             .report_offline()
@@ -71,7 +71,7 @@ async fn check_rosters(stays: &AnyNode, round: &str) {
         (count("plain").await, count("marked").await) == (Ok(0), Ok(0))
     })
     .await;
-    for name in ["linger", "window"] {
+    for name in ["away", "window"] {
         let list = stays.roster::<()>(format!("{round} {name}")).list().await;
         assert_eq!(
             list.unwrap().values().filter(|it| it[0].away).count(),
@@ -99,6 +99,7 @@ async fn in_a_cluster_every_seat_is_kept_and_everything_else_is_released() {
     for round in ["a", "b", "c"] {
         let node: Node = join(config(round), [&stays]).await;
         let mut guards = roster_guards(&node.clone().into(), round).await;
+        let logins = node.roster("logins").exclusive();
         let rooms = node.rooms("/").await.unwrap();
         for index in (0..PLAYERS).step_by(20) {
             let name = index.to_string();
@@ -106,7 +107,7 @@ async fn in_a_cluster_every_seat_is_kept_and_everything_else_is_released() {
             session.sadd("members", &name).await.unwrap();
             let others = (
                 node.lock(&name).await.unwrap(),
-                node.players().login(&name, "").await.unwrap(),
+                logins.track(&name, &()).await.unwrap(),
                 rooms.connect(&name, "").await.unwrap(),
                 session.subscribe(&name).await.unwrap(),
                 session,
@@ -117,7 +118,14 @@ async fn in_a_cluster_every_seat_is_kept_and_everything_else_is_released() {
         check_rosters(&stays.clone().into(), round).await;
         for name in (0..PLAYERS).step_by(20).map(|it| it.to_string()) {
             drop(stays.lock(&name).await.unwrap());
-            assert!(stays.players().online([&*name]).unwrap().is_empty());
+            assert!(
+                stays
+                    .roster::<()>("logins")
+                    .get(&name)
+                    .await
+                    .unwrap()
+                    .is_empty()
+            );
         }
         assert_eq!(stays.presence().scard("members").await, Ok(0));
     }

@@ -1,4 +1,4 @@
-//! What the followers of a roster or of logins cost, and their limits.
+//! What the followers of a roster cost, and their limits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -74,29 +74,6 @@ fn following_a_hundred_players_takes_under_12_kb() {
     assert!(short_names.max(long_names) < 12_000);
 }
 
-#[test]
-fn following_a_hundred_logins_takes_under_12_kb() {
-    const PLAYERS: usize = 200;
-    let node = block_on(Node::builder("alone").listen("127.0.0.1:0").start()).unwrap();
-    let (players, name) = (node.players(), |player| format!("{player:036}"));
-    let login = |player| block_on(players.login(name(player), "in the lobby")).unwrap();
-    let _sessions: Vec<_> = (0..PLAYERS).map(login).collect();
-    let mut followers = Vec::new();
-    let memory = allocation_counter::measure(|| {
-        for player in 0..PLAYERS {
-            let friends: Vec<_> = (1..=100)
-                .map(|it| name((player + 7 * it) % PLAYERS))
-                .collect();
-            let mut follower = players.follow(friends).unwrap();
-            assert_eq!(std::iter::from_fn(|| follower.try_recv().ok()).count(), 100);
-            followers.push(follower);
-        }
-    });
-    let bytes = memory.bytes_current / i64::try_from(PLAYERS).unwrap();
-    println!("bytes for each follower of logins: {bytes}");
-    assert!(bytes < 12_000);
-}
-
 #[tokio::test]
 async fn a_follower_whose_queue_overflows_reports_exactly_the_changes() {
     let node = alone(|limits| limits.watcher_queue = 2).await;
@@ -112,6 +89,24 @@ async fn a_follower_whose_queue_overflows_reports_exactly_the_changes() {
     assert!(
         update.players.keys().eq(["c", "d"]) && update.arrived == ["d"] && update.gone == ["b"]
     );
+}
+
+#[tokio::test]
+async fn a_player_who_is_removed_and_added_between_two_updates_is_gone_only_if_they_have_left() {
+    let node = alone(|_| ()).await;
+    let online = node.roster::<()>("online");
+    let _stays = online.track("stays", &()).await.unwrap();
+    let leaves = online.track("leaves", &()).await.unwrap();
+    let mut follower = online.follow(["stays", "leaves"]).await.unwrap();
+    assert_eq!(follower.try_recv().unwrap().count, 2);
+    for player in ["stays", "leaves"] {
+        follower.remove(player);
+        follower.add(player).unwrap();
+    }
+    drop(leaves);
+    let update = follower.try_recv().unwrap();
+    assert!(update.arrived.is_empty() && update.gone == ["leaves"] && update.count == 1);
+    assert!(follower.try_recv().is_err());
 }
 
 #[tokio::test]

@@ -84,7 +84,6 @@ fn handles_are_sync_and_receivers_are_streams() {
     receiver(headcount::presence::Watch::try_recv);
     receiver(headcount::tracking::PresenceDiffs::try_recv);
     receiver(headcount::pubsub::HistorySubscription::try_recv);
-    receiver(headcount::players::StatusChanges::try_recv);
     receiver(headcount::membership::Members::try_recv);
     receiver(headcount::rooms::Socket::try_recv);
     receiver(headcount::rooms::RoomChanges::try_recv);
@@ -104,11 +103,7 @@ fn handles_are_sync_and_receivers_are_streams() {
         headcount::pubsub::History,
         headcount::Lock,
     )>();
-    handle::<(
-        headcount::players::Players,
-        headcount::players::PlayerSession,
-        headcount::Leaderboard,
-    )>();
+    handle::<(headcount::Leaderboard,)>();
     handle::<(
         headcount::Rooms,
         headcount::requests::Requests,
@@ -128,9 +123,11 @@ fn handles_are_sync_and_receivers_are_streams() {
 #[test]
 fn players_chat_and_score() {
     let [a, b, _c] = cluster();
-    let mut friends = b.players().follow("alice").unwrap();
-    let _session = finish(call!(a.players().login("alice", "here"))).unwrap();
-    assert_eq!(ticks(|| friends.try_recv().ok()).account, "alice");
+    let [here, there] = [&a, &b].map(|node| node.roster::<()>("online").exclusive());
+    let mut friends = finish(call!(there.follow(["alice"]))).unwrap();
+    let _session = finish(call!(here.track("alice", &()))).unwrap();
+    let update = ticks(|| friends.try_recv().ok().filter(|it| it.count > 0));
+    assert_eq!(update.arrived, ["alice"]);
 
     // Several keys, so that some have their home on another node.
     for topic in 0..16 {

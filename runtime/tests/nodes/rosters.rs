@@ -367,31 +367,30 @@ async fn a_roster_does_not_keep_its_node_and_the_error_names_the_drop() {
 }
 
 #[tokio::test]
-async fn twenty_overlapping_reloads_show_in_no_delayed_stream() {
-    const DELAY: Duration = Duration::from_secs(4);
+async fn twenty_overlapping_reloads_within_the_window_show_in_no_stream() {
+    const WINDOW: Duration = Duration::from_mins(10);
     let [node] = cluster().await;
-    tokio::time::pause();
-    let (room, presence) = (node.roster::<Player>("room:1"), node.presence());
+    let room = node.roster::<Player>("room:1").reconnect_window(WINDOW);
+    let presence = node.presence();
     let names: Vec<String> = (0..20).map(|index| format!("player-{index}")).collect();
     let mut pages = Vec::new();
     for name in &names {
         pages.push(room.track(name, &level(1)).await.ok());
     }
-    let mut all = room.watch().await.unwrap().delay_leaves(DELAY);
-    let mut friends = room.follow(&names).await.unwrap().delay_leaves(DELAY);
+    let mut all = room.watch().await.unwrap();
+    let mut friends = room.follow(&names).await.unwrap();
     let mut counts = presence.watch_presence_counts("room:").await.unwrap();
     assert_eq!(next(&mut counts).await.counts[0].players, 20);
-    let mut counts = counts.delay_leaves(DELAY);
     assert_eq!(
         (next(&mut all).await.count, next(&mut friends).await.count),
         (20, 20)
     );
 
-    // Each reload takes 3 s, and one begins every second, so the room is never complete.
-    for second in 0..23_usize {
-        drop(pages.get_mut(second).map(Option::take));
+    // Each reload takes three rounds, and one begins in every round, so the room is never complete.
+    for round in 0..23_usize {
+        drop(pages.get_mut(round).map(Option::take));
         for step in ["left", "returned"] {
-            if let ("returned", Some(index)) = (step, second.checked_sub(3)) {
+            if let ("returned", Some(index)) = (step, round.checked_sub(3)) {
                 pages[index] = room.track(&names[index], &level(1)).await.ok();
             }
             for update in [all.try_recv(), friends.try_recv()].into_iter().flatten() {
@@ -402,22 +401,20 @@ async fn twenty_overlapping_reloads_show_in_no_delayed_stream() {
             }
             assert!(counts.try_recv().is_err());
         }
-        tokio::time::advance(Duration::from_secs(1)).await;
     }
 
-    let left_at = tokio::time::Instant::now();
-    pages.truncate(18);
-    assert!(friends.try_recv().is_err() && all.try_recv().is_err() && counts.try_recv().is_err());
     friends.remove("player-19");
     assert_eq!(
         summary(&friends.try_recv().unwrap()),
         ["-player-19", "count 19"]
     );
+    for page in pages.drain(18..) {
+        page.unwrap().end().await.unwrap();
+    }
     assert_eq!(
         summary(&next(&mut friends).await),
         ["-player-18", "count 18"]
     );
-    assert!(left_at.elapsed() >= DELAY);
     assert_eq!(
         summary(&next(&mut all).await),
         ["-player-18", "-player-19", "count 18"]

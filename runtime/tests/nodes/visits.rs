@@ -59,7 +59,7 @@ async fn a_dropped_session_keeps_its_seat_and_its_latest_metadata_until_its_play
     a: AnyNode,
     b: AnyNode,
 ) {
-    let [here, there] = [&a, &b].map(|it| it.roster::<u32>("table").linger(LONG));
+    let [here, there] = [&a, &b].map(|it| it.roster::<u32>("table").reconnect_window(LONG));
     let seat = here.try_track("ann", &1, 1).await.unwrap().unwrap();
     let mut follower = there.follow(["ann"]).await.unwrap();
     while follower.recv().await.unwrap().count == 0 {}
@@ -84,7 +84,7 @@ async fn a_dropped_session_keeps_its_seat_and_its_latest_metadata_until_its_play
 }
 
 async fn a_lingering_session_ends_with_its_time_and_leaves_nothing(a: AnyNode, b: AnyNode) {
-    let table = a.roster::<u32>("table").linger(SECOND / 5);
+    let table = a.roster::<u32>("table").reconnect_window(SECOND / 5);
     drop(table.track("ann", &1).await.unwrap());
     until_deleted(&a, LINGER_KEYS).await;
     until_deleted(&b, LINGER_KEYS).await;
@@ -92,7 +92,7 @@ async fn a_lingering_session_ends_with_its_time_and_leaves_nothing(a: AnyNode, b
 }
 
 async fn end_also_ends_the_player_s_lingering_sessions(a: AnyNode, b: AnyNode) {
-    let table = a.roster::<u32>("table").linger(LONG);
+    let table = a.roster::<u32>("table").reconnect_window(LONG);
     let [closed, quitting, other] = [1, 2, 3].map(|meta| {
         let table = &table;
         async move { table.track("ann", &meta).await.unwrap() }
@@ -107,7 +107,7 @@ async fn end_also_ends_the_player_s_lingering_sessions(a: AnyNode, b: AnyNode) {
 }
 
 async fn a_player_s_logins_drops_and_ends_take_effect_in_their_order(a: AnyNode, _: AnyNode) {
-    let table = a.roster::<u32>("table").linger(LONG);
+    let table = a.roster::<u32>("table").reconnect_window(LONG);
     let visits = (0..300).map(|player| {
         let (table, player) = (table.clone(), player.to_string());
         tokio::spawn(async move {
@@ -127,16 +127,10 @@ async fn a_player_s_logins_drops_and_ends_take_effect_in_their_order(a: AnyNode,
 
 async fn durations_beyond_their_limits_are_refused(a: AnyNode, _: AnyNode) {
     let step = Duration::from_millis(1);
-    let table = a.roster::<()>("table").linger(LONG + step);
+    let table = a.roster::<()>("table").reconnect_window(LONG + step);
     let results = [
         table.track("ann", &()).await.map(drop),
         table.try_track("ann", &(), 1).await.map(drop),
-        (table
-            .clone()
-            .reconnect_window(LONG + step)
-            .track("ann", &())
-            .await)
-            .map(drop),
         table.offline(SECOND.saturating_sub(step)).await.map(drop),
         table
             .offline(Duration::from_hours(24) + step)
@@ -313,7 +307,7 @@ async fn another_stream_takes_over_and_reports_the_sessions_of_other_handles(
 }
 
 async fn sessions_linger_through_a_graceful_leave(a: AnyNode, b: AnyNode) {
-    let table = |node: &AnyNode, linger| node.roster::<u32>("table").linger(linger);
+    let table = |node: &AnyNode, window| node.roster::<u32>("table").reconnect_window(window);
     let connected = table(&a, LONG).try_track("bob", &1, 9).await.unwrap();
     drop(table(&a, LONG).track("cy", &2).await.unwrap());
     let _brief = table(&a, SECOND).track("ann", &3).await.unwrap();

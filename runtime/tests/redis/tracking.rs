@@ -58,7 +58,7 @@ async fn a_watcher_follows_a_crash_an_unannounced_removal_and_a_restart_of_redis
     server.expire_prefixed_lease("g*:", "b").await;
     room.until_it_shows(&["alice", "carol"]).await;
 
-    // A node of 0.1.5 sweeps like this.
+    // Another program removes her without a notification.
     let field = format!("{}carol", carol.reference());
     server
         .other(&["HDEL", "g*:headcount:presence:room", &field])

@@ -97,17 +97,6 @@ impl Shared {
         );
     }
 
-    /// The same, and also waits for these nodes if they are overdue.
-    pub async fn wait_for_replication_to(&self, nodes: &[NodeId]) {
-        let audiences: Vec<Audience> = self.read(|state, _| {
-            let peers = state.peers.iter();
-            let needed = peers.filter(|(_, peer)| nodes.contains(&peer.member.node));
-            needed.map(|(origin, _)| Audience::Peer(*origin)).collect()
-        });
-        let audiences = audiences.into_iter().chain([Audience::Prompt]);
-        join_all(audiences.map(|it| self.wait_for_writes(it, PeerWait::Prompt))).await;
-    }
-
     /// The same, and also waits for all reachable peers that are overdue.
     pub async fn wait_for_full_replication(&self) {
         drop(self.wait_for_writes(Audience::All, PeerWait::Prompt).await);

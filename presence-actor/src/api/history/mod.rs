@@ -131,7 +131,7 @@ impl History {
     ///
     /// # Errors
     /// The errors of [`set_nx`](crate::Presence::set_nx); [`Error::InvalidHistory`] for a limit that
-    /// is out of range; [`Error::RefusedByHome`] if the home node is older than 0.1.3.
+    /// is out of range.
     pub async fn publish(&self, payload: impl Arg) -> Result<MessageId> {
         let invalid = |reason| Err(Error::InvalidHistory { reason });
         if !(1..=MAX_HISTORY_LEN).contains(&self.max_len) {

@@ -6,16 +6,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::platform::executor;
 
 use super::changes::{Changes, Outdated};
-use super::count_delay::DelayedCounts;
 use super::feed::{Reader, View};
-use super::leave_delay::LeaveDelay;
 use super::queries::{TOPICS_PER_SLICE, occupied_topics, query_built};
 use crate::api::handle::Shared;
 use crate::collections::blob::Blob;
@@ -33,7 +30,6 @@ use crate::types::error::Result;
 /// A node's streams of one prefix share a copy of its counts, and count as one of `max_watches`.
 pub struct CountUpdates {
     reader: Reader<Counts>,
-    delay: Option<Box<LeaveDelay<CountUpdate>>>,
 }
 
 /// The occupied topics, as the streams last read them.
@@ -45,25 +41,7 @@ impl CountUpdates {
     pub(super) fn open(shared: &Arc<Shared>, prefix: Blob) -> Result<Self> {
         Ok(Self {
             reader: Reader::open(shared, prefix)?,
-            delay: None,
         })
-    }
-
-    /// Lowers a count only if it has not risen again after `delay`, so that a page reload does not
-    /// show. Counts do not say who has left, so any player's join replaces a held leave. A count can
-    /// therefore differ from that of a list with the same delay. Other streams and queries are not
-    /// delayed.
-    ///
-    /// The two agree again once the topic has been quiet for `delay`.
-    #[must_use]
-    pub fn delay_leaves(mut self, delay: Duration) -> Self {
-        let delayed = self.delay.get_or_insert_with(|| {
-            let mut delayed = Box::<LeaveDelay<CountUpdate>>::default();
-            delayed.state = DelayedCounts::after(self.reader.snapshot());
-            delayed
-        });
-        delayed.set_delay(delay);
-        self
     }
 
     /// Receives the next update, or `None` once the node has stopped. Cancel safe: dropping the
@@ -91,11 +69,7 @@ impl Stream for CountUpdates {
     type Item = CountUpdate;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<CountUpdate>> {
-        let Self { reader, delay } = self.get_mut();
-        match delay {
-            Some(delay) => delay.poll_next(context, |waker| reader.poll_next(waker)),
-            None => reader.poll_next(context.waker()),
-        }
+        self.get_mut().reader.poll_next(context.waker())
     }
 }
 

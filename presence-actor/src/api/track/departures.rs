@@ -22,7 +22,7 @@ use crate::types::reserved_keys::DEADLINES_KEY;
 /// Why a guard gives up its session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// The session is away for its linger time.
+    /// The session is away for its reconnect window.
     Dropped,
     /// The same, because its node leaves.
     NodeLeft,
@@ -45,7 +45,7 @@ impl Ending {
         }
     }
 
-    /// Whether the session is away afterwards, if it has a linger time.
+    /// Whether the session is away afterwards, if it has a reconnect window.
     pub fn lingers(self) -> bool {
         matches!(self, Self::Dropped | Self::NodeLeft)
     }
@@ -89,9 +89,6 @@ impl Location {
     }
 
     /// Makes a connected session away for `linger`, or removes it.
-    ///
-    /// Without a reconnect window, an outnumbered node removes it all the same. The others have hidden
-    /// it, and would show it again at the heal.
     pub(super) fn depart(
         &self,
         state: &mut State,
@@ -111,9 +108,7 @@ impl Location {
         let Some(meta) = state.hget(&self.hash_key, &self.field, now)? else {
             return Ok(Outcome::Missing);
         };
-        let stays = ending.lingers()
-            && !linger.is_zero()
-            && (options.window().is_some() || !state.peers.is_outnumbered());
+        let stays = ending.lingers() && !linger.is_zero();
         let end = now.plus_ms(if stays { linger.as_millis() as u64 } else { 0 });
         if let Some(cause) = ending.cause().filter(|_| options.is_marked) {
             let departure = Departure {

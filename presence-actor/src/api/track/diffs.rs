@@ -5,20 +5,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use headcount_cluster::platform::executor;
-use tokio::time::Instant;
 
 use super::feed::Reader;
-use super::leave_delay::{Delayable, Held, LeaveDelay};
 use super::player_stream::Source;
 use super::sessions::TopicSessions;
 use crate::api::handle::Shared;
+use crate::replica::presences::Diff;
 use crate::replica::presences::keys::KEY_PREFIX;
-use crate::replica::presences::{Diff, Present};
 use crate::types::error::Error;
 
 /// The sessions that join and leave a topic: a stream of [`Diff`]s, which ends with the node.
@@ -34,7 +31,6 @@ use crate::types::error::Error;
 pub struct PresenceDiffs {
     reader: Reader<TopicSessions>,
     topic: Bytes,
-    delay: Option<Box<LeaveDelay<Diff>>>,
     source: Source,
 }
 
@@ -43,7 +39,6 @@ impl PresenceDiffs {
         Ok(Self {
             reader: Reader::open(shared, hash_key.into())?,
             topic: Bytes::copy_from_slice(&hash_key[KEY_PREFIX.len()..]),
-            delay: None,
             source: None,
         })
     }
@@ -54,37 +49,6 @@ impl PresenceDiffs {
     pub fn with_source(mut self, topic: Bytes, source: Source) -> Self {
         self.topic = topic;
         self.source = source;
-        self
-    }
-
-    /// Reports that a player has gone only if they have not returned after `delay`. A page reload,
-    /// or a move to another node after a crash, then shows no leave and join.
-    ///
-    /// A player who returns in time is in neither `gone` nor `arrived`. One diff has their old
-    /// sessions in `leaves` and the new in `joins`, like an update of metadata. Other streams, lists
-    /// and counts are not delayed.
-    ///
-    /// ```
-    /// # use headcount_presence::{LocalPresence, Tracking};
-    /// # use std::time::Duration;
-    /// # tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-    /// let presence = LocalPresence::new();
-    /// let page = presence.track("room:1", "alice", "").await?;
-    /// let room = presence.watch_presences("room:1").await?;
-    /// let mut room = room.delay_leaves(Duration::from_secs(30));
-    /// assert_eq!(room.recv().await.expect("the node runs").arrived, ["alice"]);
-    ///
-    /// drop(page);
-    /// assert!(room.try_recv().is_err());
-    /// let _reloaded = presence.track("room:1", "alice", "").await?;
-    /// let diff = room.recv().await.expect("the node runs");
-    /// assert!(diff.gone.is_empty() && diff.arrived.is_empty());
-    /// # Ok::<(), headcount_presence::Error>(())
-    /// # }).unwrap();
-    /// ```
-    #[must_use]
-    pub fn delay_leaves(mut self, delay: Duration) -> Self {
-        self.delay.get_or_insert_default().set_delay(delay);
         self
     }
 
@@ -117,11 +81,7 @@ impl Stream for PresenceDiffs {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Diff>> {
         let diffs = self.get_mut();
-        let polled = match &mut diffs.delay {
-            Some(delay) => delay.poll_next(context, |waker| diffs.reader.poll_next(waker)),
-            None => diffs.reader.poll_next(context.waker()),
-        };
-        polled.map(|diff| {
+        diffs.reader.poll_next(context.waker()).map(|diff| {
             Some(Diff {
                 topic: diffs.topic.clone(),
                 ..diff?
@@ -135,62 +95,5 @@ impl fmt::Debug for PresenceDiffs {
         f.debug_struct("PresenceDiffs")
             .field("topic", &self.topic)
             .finish_non_exhaustive()
-    }
-}
-
-impl Delayable for Diff {
-    type Key = Bytes;
-    /// The player's last sessions.
-    type Leave = Vec<Present>;
-    type State = ();
-
-    fn unchanged() -> Self {
-        Self::default()
-    }
-
-    fn is_reported(&self) -> bool {
-        self.is_snapshot || !self.is_empty()
-    }
-
-    fn hold(&mut self, held: &mut Held<Self>, (): &mut (), now: Instant) {
-        for key in std::mem::take(&mut self.arrived) {
-            match held.cancel(&key) {
-                Some(sessions) => record_return(self, &key, &sessions),
-                None => self.arrived.push(key),
-            }
-        }
-        for key in std::mem::take(&mut self.gone) {
-            let sessions = self.leaves.remove(&key).unwrap_or_default();
-            held.hold(key, sessions, now);
-        }
-    }
-
-    fn release(&mut self, due: impl Iterator<Item = (Bytes, Vec<Present>)>, (): &mut ()) {
-        for (key, sessions) in due {
-            self.leaves.insert(key.clone(), sessions);
-            self.gone.push(key);
-        }
-        self.gone.sort();
-    }
-}
-
-/// Reports a player's old sessions as replaced by the new ones. A session that has come back
-/// unchanged, as with a node that was Down, is not reported at all.
-fn record_return(diff: &mut Diff, key: &Bytes, old: &[Present]) {
-    let new = diff.joins.remove(key).unwrap_or_default();
-    let missing_from = |other: &[Present], sessions: &[Present]| -> Vec<Present> {
-        let is_in_other = |session: &Present| {
-            let found = other.binary_search_by_key(&session.reference, |it| it.reference);
-            found.is_ok_and(|index| other[index] == *session)
-        };
-        (sessions.iter().filter(|it| !is_in_other(it)).cloned()).collect()
-    };
-    for (side, sessions) in [
-        (&mut diff.joins, missing_from(old, &new)),
-        (&mut diff.leaves, missing_from(&new, old)),
-    ] {
-        if !sessions.is_empty() {
-            side.insert(key.clone(), sessions);
-        }
     }
 }

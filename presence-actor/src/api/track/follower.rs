@@ -11,7 +11,6 @@ use std::task::{Context, Poll, Waker};
 use headcount_cluster::primitives::knobs::Knob;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::leave_delay::Delayable as _;
 use super::player_changes::PlayerChanges;
 use super::queries::{query, query_built};
 use crate::api::handle::Shared;

@@ -15,12 +15,11 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use super::departures::{Ending, Location, Outcome};
+use super::departures::{Ending, Location};
 use crate::api::handle::ClusterPresence;
 use crate::api::sorted_index::LiveIndex;
 use crate::protocol::State;
 use crate::replica::presences::PresenceRef;
-use crate::replica::presences::login::SessionOptions;
 use crate::replica::store::watching::watches::Isolation;
 use crate::types::reserved_keys::DEADLINES_KEY;
 use crate::types::score::Score;
@@ -36,7 +35,7 @@ const SESSIONS_PER_SLICE: usize = 256;
 /// A node's own sessions that linger, or will.
 #[derive(Debug, Default)]
 pub(crate) struct Lingering {
-    /// The sessions for which a leave must write something, with their linger times. This and
+    /// The sessions for which a leave must write something, with their windows. This and
     /// `is_leaving` change only under the state lock, so a guard and a leave cannot both miss a session.
     connected: Mutex<BTreeMap<PresenceRef, (Location, Duration)>>,
     is_leaving: AtomicBool,
@@ -49,7 +48,7 @@ impl Lingering {
         self.connected.lock().insert(reference, (location, linger));
     }
 
-    /// Returns its linger time, unless a leave has taken the session.
+    /// Returns its reconnect window, unless a leave has taken the session.
     pub(super) fn unregister(&self, reference: PresenceRef) -> Option<Duration> {
         let removed = self.connected.lock().remove(&reference);
         removed.map(|(_, linger)| linger)
@@ -85,19 +84,17 @@ impl Lingering {
 
 #[doc(hidden)] // for the node's thread
 impl ClusterPresence {
-    /// Makes the connected sessions linger and write their end marks, before the node leaves. Returns how
-    /// many should linger and end with the node, because `deadline` has passed or it is outnumbered.
-    pub async fn linger_all_sessions(&self, deadline: Instant) -> usize {
+    /// Makes the connected sessions linger and write their end marks, before the node leaves. The other
+    /// nodes keep those that remain at `deadline`, as after a crash.
+    pub async fn linger_all_sessions(&self, deadline: Instant) {
         let lingering = &self.shared().lingering;
-        let mut missed = 0;
         loop {
             let is_done = self.shared().write_fair(|state, now| {
                 lingering.is_leaving.store(true, Ordering::Relaxed);
                 let mut connected = lingering.connected.lock();
                 let slice = std::iter::from_fn(|| connected.pop_first()).take(SESSIONS_PER_SLICE);
                 for (_, (location, linger)) in slice {
-                    let outcome = location.depart(state, Ending::NodeLeft, linger, now);
-                    missed += usize::from(!linger.is_zero() && outcome == Ok(Outcome::Removed));
+                    drop(location.depart(state, Ending::NodeLeft, linger, now));
                 }
                 connected.is_empty()
             });
@@ -106,14 +103,6 @@ impl ClusterPresence {
             }
             yield_now().await;
         }
-        // The other nodes keep those with a reconnect window, as after a crash.
-        let options = |reference: &PresenceRef| SessionOptions::of(*reference);
-        let connected = lingering.connected.lock();
-        let left = connected.keys().map(options);
-        missed
-            + left
-                .filter(|it| it.lingers && it.window().is_none())
-                .count()
     }
 
     /// Removes lingering sessions when their time has ended, for as long as it is polled.

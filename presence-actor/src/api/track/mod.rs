@@ -16,7 +16,6 @@
 
 mod backlog;
 mod changes;
-mod count_delay;
 mod counts;
 mod departures;
 mod diffs;
@@ -24,11 +23,8 @@ mod feed;
 mod field_watch;
 mod follower;
 mod follower_group;
-mod held;
 mod kicks;
-mod leave_delay;
 pub(crate) mod linger;
-pub(crate) mod login_changes;
 mod marks;
 mod player_changes;
 mod player_stream;

@@ -1,9 +1,7 @@
 //! The changes to a topic by player, so that a reader need not fold joins and leaves.
 
 use bytes::Bytes;
-use tokio::time::Instant;
 
-use super::leave_delay::{Delayable, Held};
 use crate::replica::presences::Presences;
 
 /// The bytes behind a roster's `Update`, which documents the fields.
@@ -17,33 +15,16 @@ pub struct PlayerChanges {
     pub count: usize,
 }
 
-impl Delayable for PlayerChanges {
-    type Key = Bytes;
-    type Leave = ();
-    /// The number of players who have been reported, and not yet as gone.
-    type State = usize;
-
-    fn unchanged() -> Self {
-        Self::default()
-    }
-
-    fn is_reported(&self) -> bool {
+impl PlayerChanges {
+    /// Whether a stream yields this item: it has a change, or it is the first.
+    pub(super) fn is_reported(&self) -> bool {
         self.is_snapshot || !self.players.is_empty() || !self.gone.is_empty()
     }
 
-    fn hold(&mut self, held: &mut Held<Self>, _: &mut usize, now: Instant) {
-        self.arrived.retain(|key| held.cancel(key).is_none());
-        if held.has_delay() {
-            for key in self.gone.drain(..) {
-                held.hold(key, (), now);
-            }
-        }
-    }
-
-    fn release(&mut self, due: impl Iterator<Item = (Bytes, ())>, count: &mut usize) {
-        self.gone.extend(due.map(|(key, ())| key));
-        self.gone.sort();
+    /// Applies this item to its stream's number of players, and stores the result in it.
+    pub(super) fn counted(mut self, count: &mut usize) -> Self {
         *count = *count + self.arrived.len() - self.gone.len();
         self.count = *count;
+        self
     }
 }

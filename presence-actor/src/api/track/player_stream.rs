@@ -1,16 +1,14 @@
 //! Streams of a topic's players, all or some, on which the typed rosters are built.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::Instant;
 
 use super::feed::Reader;
 use super::follower::Follower;
-use super::leave_delay::LeaveDelay;
 use super::player_changes::PlayerChanges;
 use super::sessions::TopicSessions;
 use crate::api::handle::ClusterPresence;
@@ -45,7 +43,7 @@ impl LocalTopic {
 #[allow(missing_debug_implementations)] // its wrapper has one
 pub struct AllPlayers {
     reader: Reader<TopicSessions>,
-    delay: LeaveDelay<PlayerChanges>,
+    count: usize,
     _source: Source,
 }
 
@@ -53,7 +51,9 @@ pub struct AllPlayers {
 #[allow(missing_debug_implementations)] // its wrapper has one
 pub struct FollowedPlayers {
     follower: Follower,
-    delay: LeaveDelay<PlayerChanges>,
+    /// The players who were listed when they were removed, and have not been reported as gone.
+    unfollowed: BTreeSet<Bytes>,
+    count: usize,
     _source: Source,
 }
 
@@ -64,20 +64,15 @@ impl AllPlayers {
         let hash_key = topic_key(&local.topic);
         Ok(Self {
             reader: Reader::open(local.presence.shared(), hash_key[..].into())?,
-            delay: LeaveDelay::default(),
+            count: 0,
             _source: local.source,
         })
     }
 
-    pub fn set_delay(&mut self, delay: Duration) {
-        self.delay.set_delay(delay);
-    }
-
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<PlayerChanges>> {
-        let reader = &mut self.reader;
-        (self.delay).poll_next(context, |waker| {
-            reader.poll_with(waker, TopicSessions::player_changes)
-        })
+        (self.reader)
+            .poll_with(context.waker(), TopicSessions::player_changes)
+            .map(|changes| Some(changes?.counted(&mut self.count)))
     }
 }
 
@@ -86,13 +81,10 @@ impl FollowedPlayers {
     pub async fn open(local: LocalTopic, keys: &[Blob]) -> Result<Self> {
         Ok(Self {
             follower: Follower::open(local.presence.shared(), &local.topic, keys, 0).await?,
-            delay: LeaveDelay::default(),
+            unfollowed: BTreeSet::new(),
+            count: 0,
             _source: local.source,
         })
-    }
-
-    pub fn set_delay(&mut self, delay: Duration) {
-        self.delay.set_delay(delay);
     }
 
     pub fn add(&mut self, key: &[u8]) -> Result<()> {
@@ -100,14 +92,21 @@ impl FollowedPlayers {
     }
 
     pub fn remove(&mut self, key: &[u8]) {
-        let was_present = self.follower.remove(key.into());
-        let (held, key) = (&mut self.delay.held, Bytes::copy_from_slice(key));
-        if held.cancel(&key).is_some() || was_present {
-            held.hold_until(key, (), Instant::now());
+        if self.follower.remove(key.into()) {
+            self.unfollowed.insert(Bytes::copy_from_slice(key));
         }
     }
 
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<PlayerChanges>> {
-        (self.delay).poll_next(context, |waker| self.follower.poll_next(waker))
+        let mut changes = match self.follower.poll_next(context.waker()) {
+            Poll::Ready(Some(changes)) => changes,
+            nothing if self.unfollowed.is_empty() => return nothing,
+            Poll::Ready(None) | Poll::Pending => PlayerChanges::default(),
+        };
+        // A player who is followed again has stayed in the reader's list.
+        changes.arrived.retain(|key| !self.unfollowed.remove(key));
+        changes.gone.extend(std::mem::take(&mut self.unfollowed));
+        changes.gone.sort();
+        Poll::Ready(Some(changes.counted(&mut self.count)))
     }
 }

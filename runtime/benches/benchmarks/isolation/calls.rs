@@ -22,7 +22,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 pub(super) enum Call {
     /// Enters the roster of online players, and subscribes to a channel of the player's own.
     Login,
-    /// `Players::login`, which only a cluster has.
+    /// Enters an exclusive roster.
     ExclusiveLogin,
     /// One player on each server sits down at a new table.
     Seats,
@@ -34,7 +34,7 @@ impl Call {
     pub(super) fn label(self) -> &'static str {
         match self {
             Self::Login => "login",
-            Self::ExclusiveLogin => "players.login",
+            Self::ExclusiveLogin => "exclusive login",
             Self::Seats => "two seats",
             Self::Chat => "chat",
         }
@@ -74,13 +74,12 @@ impl Callers {
 
     /// Starts calls for this long, and does not wait for their ends.
     pub(super) async fn call_for(self: &Arc<Self>, duration: Duration, samples: &mut Samples) {
-        let mut calls = vec![Call::Login, Call::Seats, Call::Chat];
-        calls.extend(self.nodes[0].cluster().map(|_| Call::ExclusiveLogin));
+        let calls = [Call::Login, Call::Seats, Call::Chat, Call::ExclusiveLogin];
         let mut ticks = interval(CALL_INTERVAL);
         for _ in 0..duration.as_millis() / CALL_INTERVAL.as_millis() {
             ticks.tick().await;
             let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-            for &call in &calls {
+            for call in calls {
                 let callers = Arc::clone(self);
                 let began = Instant::now();
                 samples.spawn(async move {
@@ -100,8 +99,8 @@ impl Callers {
                 node.channel::<()>(player).subscribe().await.ok().map(drop)
             }
             Call::ExclusiveLogin => {
-                let players = node.cluster()?.players();
-                players.login(player, "").await.ok().map(drop)
+                let accounts = node.roster("accounts").exclusive();
+                accounts.track(player, &()).await.ok().map(drop)
             }
             Call::Seats => {
                 let [here, there] =

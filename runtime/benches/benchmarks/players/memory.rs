@@ -1,7 +1,5 @@
 //! headcount's share of a quiet player's memory: the lobby's calls on three nodes, without sockets.
 
-use std::time::Duration;
-
 use actix::{Actor, Addr, Context, Handler};
 use headcount::service::{PresenceService, Subscribe, Track, WatchPresences};
 use headcount::{Diff, Event};
@@ -43,7 +41,6 @@ pub(super) async fn print_share(players: usize) {
         let subscribe = Subscribe::topic(&room, browser.clone().recipient());
         let track = Track::new(&room, format!("p{seat}-0"), "");
         let watch = WatchPresences::new(&room, browser.clone().recipient());
-        let watch = watch.delay_leaves(Duration::from_secs(5));
         let (subscribed, tracked, watched) = tokio::join!(
             service.send(subscribe),
             service.send(track),

@@ -1,4 +1,4 @@
-//! Logins and updates on a roster without options. This file also compiles with 0.1.8, for a comparison.
+//! Logins and updates on a roster without options.
 //!
 //! `valgrind --tool=callgrind --dump-before='*end_of_phase' EXECUTABLE --bench rosters calls` writes three
 //! dumps, for the start, the logins and the updates.

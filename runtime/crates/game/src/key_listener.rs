@@ -1,15 +1,13 @@
 //! Notifications about changed keys.
 //!
-//! All listeners of a prefix share one watch, so following 200 friends does not take 200 of the
-//! node's `max_watches`. A listener learns only which names have changed, and reads them itself.
+//! All listeners of a prefix share one watch, so 200 waiting players do not take 200 of the node's
+//! `max_watches`. A listener learns only that one of its names has changed, and reads them itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use headcount_locks::store::Store;
-use headcount_presence::internal::{Blob, LOGIN_PREFIX};
+use headcount_presence::internal::Blob;
 use headcount_presence::{Error, WatchEvent};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -25,14 +23,7 @@ pub(crate) struct Listener {
     pub(crate) services: Arc<NodeServices>,
     registry: Arc<Mutex<Registry>>,
     number: u64,
-    /// Sorted, without repetitions.
     names: Box<[Blob]>,
-    inbox: Arc<Inbox>,
-}
-
-struct Inbox {
-    /// The names that may have changed since the listener last read them.
-    changed: Mutex<BTreeSet<Blob>>,
     wakeups: watch::Sender<()>,
 }
 
@@ -42,14 +33,13 @@ struct Registry {
     /// Names and the numbers of their listeners. One set takes less memory than a collection for
     /// each name.
     names: BTreeSet<(Blob, u64)>,
-    inboxes: BTreeMap<u64, Arc<Inbox>>,
+    wakeups: BTreeMap<u64, watch::Sender<()>>,
     last_number: u64,
     /// Ends the watch with the last listener.
     task: Option<DropGuard>,
 }
 
 impl Listener {
-    /// Initially, all the names count as changed.
     pub(crate) fn open(
         services: &Arc<NodeServices>,
         prefix: &'static str,
@@ -68,41 +58,26 @@ impl Listener {
                 stop.run_until_cancelled(dispatching).await;
             });
         }
-        let names: BTreeSet<Blob> = names.iter().map(|it| registry.shared_name(it)).collect();
-        let inbox = Arc::new(Inbox {
-            changed: Mutex::new(names.clone()),
-            wakeups: watch::Sender::new(()),
-        });
+        let names: Box<[Blob]> = names.iter().map(|it| it.as_bytes().into()).collect();
+        let wakeups = watch::Sender::new(());
         registry.last_number += 1;
         let number = registry.last_number;
-        registry.inboxes.insert(number, Arc::clone(&inbox));
+        registry.wakeups.insert(number, wakeups.clone());
         (registry.names).extend(names.iter().map(|name| (name.clone(), number)));
         drop(registry);
         Ok(Self {
             services: Arc::clone(services),
             registry: shared,
             number,
-            names: names.into_iter().collect(),
-            inbox,
+            names,
+            wakeups,
         })
-    }
-
-    /// The number of different names.
-    pub(crate) fn len(&self) -> usize {
-        self.names.len()
-    }
-
-    /// Takes a name that may have changed. Returns it with its position, which is below `len`.
-    pub(crate) fn take_changed(&self) -> Option<(usize, String)> {
-        let name = self.inbox.changed.lock().pop_first()?;
-        let position = self.names.partition_point(|it| *it < name);
-        Some((position, String::from_utf8_lossy(&name).into_owned()))
     }
 
     /// Returns a future that completes at the first change after this call, or when the node
     /// leaves or stops.
     pub(crate) fn next_change(&self) -> impl Future<Output = ()> {
-        let mut wakeups = self.inbox.wakeups.subscribe();
+        let mut wakeups = self.wakeups.subscribe();
         async move {
             let leaving = &self.services.leaving;
             leaving.run_until_cancelled(wakeups.changed()).await;
@@ -113,7 +88,7 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         let mut registry = self.registry.lock();
-        registry.inboxes.remove(&self.number);
+        registry.wakeups.remove(&self.number);
         for name in std::mem::take(&mut self.names) {
             registry.names.remove(&(name, self.number));
         }
@@ -121,13 +96,6 @@ impl Drop for Listener {
 }
 
 impl Registry {
-    /// A name that shares its memory with that of other listeners.
-    fn shared_name(&self, name: &str) -> Blob {
-        let name = Blob::from(name.as_bytes());
-        let known = self.listeners_of(&name).next();
-        known.map_or(name, |(known, _)| known.clone())
-    }
-
     fn listeners_of(&self, name: &Blob) -> impl Iterator<Item = &(Blob, u64)> + use<'_> {
         self.names
             .range((name.clone(), 0)..=(name.clone(), u64::MAX))
@@ -135,11 +103,7 @@ impl Registry {
 
     /// Notifies the listeners of a name, or with `None` of all names.
     fn notify(&self, name: Option<&Blob>) {
-        let notify = |(name, number): &(Blob, u64)| {
-            let inbox = &self.inboxes[number];
-            inbox.changed.lock().insert(name.clone());
-            inbox.wakeups.send_replace(());
-        };
+        let notify = |(_, number): &(Blob, u64)| self.wakeups[number].send_replace(());
         match name {
             Some(name) => self.listeners_of(name).for_each(notify),
             None => self.names.iter().for_each(notify),
@@ -152,17 +116,14 @@ fn dispatch(
     store: &Store,
     prefix: &'static str,
     registry: Weak<Mutex<Registry>>,
-) -> Result<BoxFuture<'static, ()>, Error> {
+) -> Result<impl Future<Output = ()> + use<>, Error> {
     let notify = move |name: Option<&Blob>| {
         if let Some(registry) = registry.upgrade() {
             registry.lock().notify(name);
         }
     };
-    if prefix == LOGIN_PREFIX {
-        return Ok(store.watch_logins()?.for_each(notify).boxed());
-    }
     let mut watch = store.watch_prefix_with_queue(prefix.as_bytes(), WATCH_QUEUE)?;
-    Ok(Box::pin(async move {
+    Ok(async move {
         while let Some(event) = watch.recv().await {
             if let WatchEvent::Change(change) = event {
                 notify(Some(&change.key[prefix.len()..].into()));
@@ -170,5 +131,5 @@ fn dispatch(
                 notify(None);
             }
         }
-    }))
+    })
 }

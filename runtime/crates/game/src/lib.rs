@@ -11,9 +11,7 @@ mod key_listener;
 pub mod leaderboard;
 #[doc(hidden)] // for the benchmark of grouping
 pub mod matchmaking;
-mod players;
 #[doc(hidden)] // for the node that starts them
 pub mod services;
 
 pub use self::leaderboard::{Leaderboard, LeaderboardEntry};
-pub use self::players::{PlayerSession, Players, StatusChange, StatusChanges};

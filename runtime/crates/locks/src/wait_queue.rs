@@ -5,8 +5,7 @@
 //! has seen, and the lowest ticket goes first.
 //!
 //! A queue provides only fairness. Two nodes may both consider themselves first, so its users get
-//! mutual exclusion from `compare_and_set`. That also keeps them correct next to nodes older than
-//! 0.1.3, which do not queue.
+//! mutual exclusion from `compare_and_set`.
 //!
 //! The entries of lagging nodes are skipped, because such a node may not see its turn for a long time,
 //! or may not reach the home node. It keeps its ticket, and still tries when it finds itself first.

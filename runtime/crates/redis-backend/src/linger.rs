@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -47,8 +47,6 @@ pub(crate) struct Lingering {
     /// finds each session either here or in `departures`.
     sessions: Mutex<BTreeMap<u64, Weak<MetaWriter>>>,
     departures: TaskTracker,
-    /// How many sessions have started to depart, and depend on that to linger.
-    unconfirmed: AtomicUsize,
     is_leaving: AtomicBool,
     /// Whether a refusal was logged since a departure last succeeded.
     is_refusal_logged: AtomicBool,
@@ -88,8 +86,9 @@ impl Backend {
         (self.lingering.is_leaving).fetch_or(is_open, Ordering::AcqRel);
     }
 
-    /// Makes this node's sessions linger before it leaves, within five command timeouts.
-    pub(crate) async fn linger_all_sessions(&self) -> Result<()> {
+    /// Makes this node's sessions linger before it leaves, within five command timeouts. The sweep keeps
+    /// those that remain, as after a crash.
+    pub(crate) async fn linger_all_sessions(&self) {
         let lingering = &self.lingering;
         let writers: Vec<_> = (lingering.sessions.lock().values())
             .filter_map(Weak::upgrade)
@@ -99,14 +98,6 @@ impl Backend {
         }
         lingering.departures.close();
         drop(executor::timeout(5 * self.timeouts.command, lingering.departures.wait()).await);
-        match lingering.unconfirmed.load(Ordering::Acquire) {
-            0 => Ok(()),
-            sessions => Err(backend_error(format!(
-                "{} has not confirmed that {sessions} sessions linger, so their players may lose their \
-                 seats; check that it is reachable and accepts writes, or use `reconnect_window`",
-                self.description
-            ))),
-        }
     }
 
     /// Ends the sessions of a field's player that are away. Later calls wait until they are gone, also
@@ -199,12 +190,8 @@ impl MetaWriter {
         }
         let linger = self.linger.get().copied().filter(|_| ending.lingers());
         let (since, linger) = (Instant::now(), linger.unwrap_or_default());
-        // The sweep keeps a session with a reconnect window in any case.
-        let is_at_risk = !linger.is_zero() && options.window().is_none();
-        if !is_at_risk {
-            // After a lost lease, a restore would connect it again.
-            (backend.owned_cache.lock()).forget_session(self.session.session_number());
-        }
+        // After a lost lease, a restore would connect it again.
+        (backend.owned_cache.lock()).forget_session(self.session.session_number());
         let cause = ending.cause().map_or("", Cause::stored_name);
         let (meta, at) = (self.meta.lock().clone(), backend.clock.now().0.to_string());
         let call = backend.linger_script("depart", &self.hash_key, &self.field);
@@ -223,15 +210,14 @@ impl MetaWriter {
             writer: (!linger.is_zero() || !ending.lingers()).then(|| Arc::clone(self)),
             _pending: backend.background_writes.begin(),
         };
-        (lingering.unconfirmed).fetch_add(usize::from(is_at_risk), Ordering::AcqRel);
-        let task = departure.run(backend.take_turn(&self.hash_key, &self.field), is_at_risk);
+        let task = departure.run(backend.take_turn(&self.hash_key, &self.field));
         let task = call_order::with_ticket(call_order::current_ticket(), task);
         lingering.departures.spawn_on(task, &backend.runtime);
     }
 }
 
 impl Departure {
-    async fn run(mut self, turn: impl Future<Output = Turn>, is_at_risk: bool) {
+    async fn run(mut self, turn: impl Future<Output = Turn>) {
         if let Some(writer) = &self.writer {
             // A write of the metadata that is in flight would give the field an owner again.
             drop(writer.turn.lock().await);
@@ -245,9 +231,6 @@ impl Departure {
         };
         let result = self.write().await;
         let (backend, lingering) = (&self.backend, &self.backend.lingering);
-        // A leave reports the sessions that it has missed.
-        let is_settled = result.is_ok() || !lingering.is_leaving.load(Ordering::Acquire);
-        (lingering.unconfirmed).fetch_sub(usize::from(is_at_risk && is_settled), Ordering::AcqRel);
         match result {
             Ok(removed) => {
                 lingering.is_refusal_logged.store(false, Ordering::Relaxed);

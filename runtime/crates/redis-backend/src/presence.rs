@@ -194,8 +194,7 @@ impl RedisPresence {
     ///
     /// # Errors
     /// [`Error::Backend`] if this did not finish within five command timeouts. The message says
-    /// what remains and when it will be removed. It also fails if a roster's sessions could not be made
-    /// to linger.
+    /// what remains and when it will be removed.
     pub async fn leave(self) -> Result<()> {
         self.backend().begin_leaving();
         if !self.backend().stop() {
@@ -203,8 +202,8 @@ impl RedisPresence {
         }
         // A task, because a successor waits for the name even if the caller stops polling.
         let leaving = executor::spawn(async move {
-            let lingered = self.backend().linger_all_sessions().await;
-            lease::leave(self.backend()).await.and(lingered)
+            self.backend().linger_all_sessions().await;
+            lease::leave(self.backend()).await
         });
         leaving.await.unwrap_or(Err(Error::Closed))
     }

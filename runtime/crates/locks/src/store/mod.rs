@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use headcount_cluster::{NodeId, Origin, WallMs};
-use headcount_presence::internal::{Isolation, LiveIndex, LoginChanges};
+use headcount_presence::internal::{Isolation, LiveIndex};
 use headcount_presence::{
     Arg, Args, ClusterPresence, Error, Presence as _, Subscription, Ttl, Values, Watch,
     Watching as _,
@@ -143,10 +143,6 @@ impl Store {
         self.0.watch_prefix_with_queue(prefix, queue)
     }
 
-    pub fn watch_logins(&self) -> Result<LoginChanges, Error> {
-        LoginChanges::open(&self.0)
-    }
-
     /// Starts to maintain the sorted index of a hash.
     pub fn sorted_index(&self, key: &str) -> Result<LiveIndex, Error> {
         LiveIndex::start(&self.0, key.as_bytes(), Isolation::Committed)
@@ -183,11 +179,6 @@ impl Store {
     /// The same for a fraction of a second, whatever the settings.
     pub async fn wait_briefly_for_replication(&self) {
         self.0.shared().wait_briefly_for_replication().await;
-    }
-
-    /// Also waits for these nodes if they are overdue.
-    pub async fn wait_for_replication_to(&self, nodes: &[NodeId]) {
-        self.0.shared().wait_for_replication_to(nodes).await;
     }
 
     /// Also waits for all reachable peers that are overdue.

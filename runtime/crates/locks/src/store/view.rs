@@ -55,17 +55,6 @@ impl<'a> View<'a> {
         self.state.replica.check_memory().is_ok()
     }
 
-    /// The nodes that own a visible entry of a key.
-    pub fn owners(self, key: &[u8]) -> Vec<NodeId> {
-        let limits = InspectLimits {
-            items: usize::MAX,
-            bytes: 0,
-        };
-        let info = self.state.inspect(key, limits, self.now);
-        let items = info.into_iter().flat_map(|it| it.items);
-        items.flat_map(|it| it.owners).collect()
-    }
-
     getters! {
         // This node
         origin() -> Origin;

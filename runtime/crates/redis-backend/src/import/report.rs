@@ -60,7 +60,7 @@ pub enum ImportRefusal {
     /// whole.
     #[error("a hash with per-field expiry; in headcount only whole keys expire")]
     ExpiringFields,
-    /// The key is a sorted set with a score that is NaN. Before 0.1.3, fractions were refused too.
+    /// The key is a sorted set with a score that is NaN.
     #[error("a sorted set with a score that is not a number")]
     Fractions,
     /// The key is a stream with consumer groups, whose positions would be lost.

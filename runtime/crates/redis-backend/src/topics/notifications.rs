@@ -1,8 +1,7 @@
 //! The notifications that keep a copy of a presence topic up to date.
 //!
 //! A script publishes the name of each field that it changes. It usually follows that with a *description*
-//! of the field's new state, so that no copy has to read it. Nodes before 0.1.9 publish only names, and take
-//! a description for the name of a missing field.
+//! of the field's new state, so that no copy has to read it.
 //!
 //! Notifications arrive in the order of the writes, but a read can be ahead of them. Invariant: after a
 //! read, descriptions are applied only once a flush has returned, so no field goes back to an older state.

@@ -1,6 +1,6 @@
 //! Local copies of all presence topics with a prefix, which answer `presence_counts` and its streams.
 //!
-//! Redis stores no counts and no list of topics, because older nodes would not maintain them. A task
+//! Redis stores no counts and no list of topics, so that a write need not maintain them. A task
 //! for each prefix instead subscribes to the topics' notifications by pattern, finds the topics with
 //! `SCAN`, and copies their fields, without the metadata, into a `LocalPresence`, whose index has the
 //! counts. It scans again after a gap. Like a [`topic_mirror`](super::topic_mirror), it compares the

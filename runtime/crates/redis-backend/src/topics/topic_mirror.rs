@@ -3,7 +3,7 @@
 //! One task for each watched topic applies its [notifications](super::notifications) to a `LocalPresence`,
 //! whose ordinary diff streams serve the callers, and reads the fields that they do not describe. It
 //! reloads the topic after a gap, in pages. It also compares the lengths once a lease period, because
-//! nodes before 0.1.6 sweep without publishing, and so does `FLUSHALL`.
+//! `FLUSHALL` and other programs remove fields without publishing.
 //!
 //! As in a cluster, a copy's connected sessions are ephemeral entries, and those that are away are shared.
 
