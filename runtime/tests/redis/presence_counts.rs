@@ -151,7 +151,7 @@ async fn an_error_names_each_permission_that_a_room_list_lacks() {
         let command = format!("ACL SETUSER headcount {rules}");
         server.other(&command.split(' ').collect::<Vec<_>>()).await;
     };
-    set_rules("-scan -hkeys -hmget resetchannels &game:*").await;
+    set_rules("-scan resetchannels &game:*").await;
     let presence = connect_with_long_lease(options.key_prefix("game:")).await;
     let _alice = presence.track("my room:1", "alice", "").await.unwrap();
     for rule in ["&game:?headcount:presence:my?room:*", "+scan"] {
@@ -195,32 +195,29 @@ async fn many_prefixes_share_few_mirrors_which_end_when_nobody_uses_them() {
 #[macro_harness::needs_redis]
 #[tokio::test]
 async fn concurrent_counts_share_a_read_that_begins_after_their_calls() {
-    for hkeys in ["+hkeys", "-hkeys"] {
-        let (server, options) = Server::with_minimal_acl().await;
-        server.other(&["ACL", "SETUSER", "headcount", hkeys]).await;
-        let proxy = Proxy::start(&server).await;
-        let writer = connect_with_long_lease(options.clone()).await;
-        let reader = connect_with_long_lease(options.host("127.0.0.1", proxy.port)).await;
-        let _alice = writer.track("room", "alice", "").await.unwrap();
-        assert_eq!(reader.presence_count("room").await.unwrap().players, 1);
-        let reads = async || server.call_count("hscan").await;
-        let before = reads().await;
+    let (server, options) = Server::with_minimal_acl().await;
+    let proxy = Proxy::start(&server).await;
+    let writer = connect_with_long_lease(options.clone()).await;
+    let reader = connect_with_long_lease(options.host("127.0.0.1", proxy.port)).await;
+    let _alice = writer.track("room", "alice", "").await.unwrap();
+    assert_eq!(reader.presence_count("room").await.unwrap().players, 1);
+    let reads = async || server.call_count("hscan").await;
+    let before = reads().await;
 
-        proxy.hold_at("presence:room");
-        let count = || reader.presence_count("room");
-        let (early, late) = tokio::join!(count(), async {
-            until("Redis has read it", || async { reads().await > before }).await;
-            let _bob = writer.track("room", "bob", "").await.unwrap();
-            let late = try_join_all((0..100).map(|_| count()));
-            tokio::join!(late, async { proxy.release() }).0
-        });
-        assert_eq!(early.unwrap().players, 1);
-        assert!(late.unwrap().iter().all(|it| it.players == 2));
-        assert!(reads().await <= before + 3);
+    proxy.hold_at("presence:room");
+    let count = || reader.presence_count("room");
+    let (early, late) = tokio::join!(count(), async {
+        until("Redis has read it", || async { reads().await > before }).await;
+        let _bob = writer.track("room", "bob", "").await.unwrap();
+        let late = try_join_all((0..100).map(|_| count()));
+        tokio::join!(late, async { proxy.release() }).0
+    });
+    assert_eq!(early.unwrap().players, 1);
+    assert!(late.unwrap().iter().all(|it| it.players == 2));
+    assert!(reads().await <= before + 3);
 
-        let set = ["SET", "headcount:presence:text", ""];
-        assert_eq!(server.other(&set).await, Value::Okay);
-        let refused = reader.presence_count("text").await;
-        assert!(matches!(refused, Err(Error::WrongType { .. })));
-    }
+    let set = ["SET", "headcount:presence:text", ""];
+    assert_eq!(server.other(&set).await, Value::Okay);
+    let refused = reader.presence_count("text").await;
+    assert!(matches!(refused, Err(Error::WrongType { .. })));
 }

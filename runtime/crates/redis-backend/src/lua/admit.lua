@@ -20,10 +20,7 @@ local function is_full(field, limit)
   if sessions < limit then return false end
   if not seen then
     seen = {}
-    -- The ACL need not allow HKEYS, and a script can ask only from Redis 7.0 on.
-    local has_hkeys = redis.acl_check_cmd and redis.acl_check_cmd('HKEYS', key)
-    local found = call(has_hkeys and 'HKEYS' or 'HGETALL', key)
-    for i = 1, #found, has_hkeys and 1 or 2 do count(found[i]) end
+    for _, name in ipairs(call('HKEYS', key)) do count(name) end
   end
   return players >= limit and not seen[player_of(field)]
 end

@@ -1,9 +1,6 @@
 //! Reads of the hashes of presence topics, in pages that let other commands pass.
-//!
-//! An ACL may lack the cheapest command for a read. The read then uses a more expensive one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -35,13 +32,6 @@ const START: Bytes = Bytes::from_static(b"0");
 
 /// How many keys one `SCAN` visits, which takes Redis a millisecond or two.
 const SCAN_COUNT: usize = 2_000;
-
-/// The optional commands that the ACL has refused.
-#[derive(Debug, Default)]
-pub(super) struct DeniedCommands {
-    hkeys: AtomicBool,
-    hmget: AtomicBool,
-}
 
 /// The keys of all hashes with a prefix. This walks the whole database.
 pub(super) async fn scan(backend: &Backend, key_prefix: &[u8]) -> Result<BTreeSet<Bytes>> {
@@ -143,15 +133,11 @@ pub(super) fn batches<'a>(lengths: &[(&'a Bytes, usize)]) -> Vec<Batch<'a>> {
 
 /// The fields of each key. One of another type has none.
 pub(super) async fn field_names(backend: &Backend, batch: &Batch<'_>) -> Result<Vec<Vec<Bytes>>> {
-    let in_pages = try_join_all(batch.keys.iter().map(|key| paged_names(backend, key)));
     if batch.fields > BATCH_FIELDS {
-        return in_pages.await;
+        return try_join_all(batch.keys.iter().map(|key| paged_names(backend, key))).await;
     }
-    let at_once = async {
-        let replies = query_each(backend, "HKEYS", &batch.keys).await?.into_iter();
-        (replies.map(|it| it.map_or(Ok(Vec::new()), reply::bulks))).collect()
-    };
-    with_fallback(&backend.mirrors.denied.hkeys, at_once, in_pages).await
+    let replies = query_each(backend, "HKEYS", &batch.keys).await?.into_iter();
+    (replies.map(|it| it.map_or(Ok(Vec::new()), reply::bulks))).collect()
 }
 
 async fn paged_names(backend: &Backend, key: &[u8]) -> Result<Vec<Bytes>> {
@@ -170,8 +156,7 @@ pub(super) async fn values(
     while !entries.is_empty() {
         let chunk;
         (chunk, entries) = entries.split_at(chunk_len.min(entries.len()));
-        let is_denied = &backend.mirrors.denied.hmget;
-        let read = with_fallback(is_denied, hmget(backend, chunk), hget(backend, chunk)).await?;
+        let read = hmget(backend, chunk).await?;
         let found = read.iter().flatten();
         // Removed fields say nothing about the size of the others.
         chunk_len = match found
@@ -226,32 +211,6 @@ async fn hmget(backend: &Backend, entries: &[(&Bytes, &Bytes)]) -> Result<Vec<Op
         }
     }
     Ok(values)
-}
-
-async fn hget(backend: &Backend, entries: &[(&Bytes, &Bytes)]) -> Result<Vec<Option<Bytes>>> {
-    let mut reads = redis::pipe();
-    for (key, field) in entries {
-        reads.cmd("HGET").arg(backend.prefixed(key)).arg(&field[..]);
-    }
-    let replies = query(backend, reads).await?.into_iter();
-    replies.map(|it| it.map_or(Ok(None), reply::bulk)).collect()
-}
-
-async fn with_fallback<T>(
-    is_denied: &AtomicBool,
-    preferred: impl Future<Output = Result<T>>,
-    fallback: impl Future<Output = Result<T>>,
-) -> Result<T> {
-    if !is_denied.load(Ordering::Relaxed) {
-        match preferred.await {
-            Err(fault) if fault.has_code("NOPERM") => {}
-            result => return result,
-        }
-    }
-    let value = fallback.await?;
-    // Only now, because the ACL might have refused a key.
-    is_denied.store(true, Ordering::Relaxed);
-    Ok(value)
 }
 
 async fn query_each(backend: &Backend, name: &str, keys: &[&Bytes]) -> Result<Vec<Option<Value>>> {

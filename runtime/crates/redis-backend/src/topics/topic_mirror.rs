@@ -32,7 +32,7 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::hash_reads::{self, DeniedCommands};
+use super::hash_reads;
 use super::notifications::{self, Freshness, Stored, can_be_away};
 use super::prefix_mirror::PrefixMirrors;
 use super::shared_reads::SharedReads;
@@ -71,7 +71,6 @@ pub(crate) struct Mirrors {
     by_hash_key: Mutex<BTreeMap<Bytes, Weak<TopicMirror>>>,
     pub(super) prefixes: PrefixMirrors,
     pub(super) reads: SharedReads,
-    pub(super) denied: DeniedCommands,
 }
 
 impl Backend {
