@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use headcount_cluster::platform::text;
 use headcount_cluster::{ClusterKey, KeyError, Keyring, NodeId};
 
 /// How often the file is polled.
@@ -14,18 +15,14 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reads the keys.
 pub(super) fn read(file: &str) -> Result<Vec<ClusterKey>, String> {
-    let bytes = std::fs::read(file).map_err(|error| format!("which cannot be read: {error}"))?;
-    let text = super::encoding::decode(&bytes)
-        .ok_or("which is neither UTF-8 nor UTF-16 with a byte-order mark")?;
+    let text = text::read(file).map_err(|error| format!("which cannot be read: {error}"))?;
     let lines = (1..)
         .zip(text.lines().map(str::trim))
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let keys = lines.map(|(number, line)| {
-        let why = |error: KeyError| {
-            super::paste_artifacts::describe(line).unwrap_or_else(|| error.to_string())
-        };
-        line.parse()
-            .map_err(|error| format!("in which line {number} is not a valid key ({})", why(error)))
+        line.parse().map_err(|error: KeyError| {
+            format!("in which line {number} is not a valid key ({error})")
+        })
     });
     keys.collect()
 }

@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
+use headcount_cluster::platform::text;
 use toml::de::{DeTable, DeValue};
 
+use super::Config;
 use super::error::{Advice, ConfigError, Source};
 use super::service_variables::is_service_variable;
 use super::setting::{SETTINGS, Setting, VARIABLE_PREFIX, Value, variable_for};
-use super::{Config, encoding, paste_artifacts};
 
 /// Variables with the `HEADCOUNT_` prefix that belong to the CLI and are not settings.
 const CLI_VARIABLES: [&str; 4] = [
@@ -68,13 +69,9 @@ impl Layers {
     /// [`ConfigError::Unreadable`], and the errors of [`text`](Self::text).
     pub fn file(self, path: impl AsRef<Path>) -> Result<Self, ConfigError> {
         let path = path.as_ref();
-        let unreadable = |reason: String| ConfigError::Unreadable {
+        let text = text::read(path).map_err(|error| ConfigError::Unreadable {
             path: path.to_owned(),
-            reason,
-        };
-        let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
-        let text = encoding::decode(&bytes).ok_or_else(|| {
-            unreadable("its encoding is not UTF-8; save the file as UTF-8".to_owned())
+            reason: error.to_string(),
         })?;
         self.text(path, &text)
     }
@@ -89,16 +86,9 @@ impl Layers {
             path: path.to_owned(),
             line: line_of(text, offset),
         };
-        let table = DeTable::parse(text).map_err(|error| {
-            let offset = error.span().map_or(text.len(), |span| span.start);
-            let pasted = text
-                .lines()
-                .nth(line_of(text, offset) - 1)
-                .and_then(paste_artifacts::describe);
-            ConfigError::NotToml {
-                at: at(offset),
-                message: pasted.unwrap_or_else(|| error.message().to_owned()),
-            }
+        let table = DeTable::parse(text).map_err(|error| ConfigError::NotToml {
+            at: at(error.span().map_or(text.len(), |span| span.start)),
+            message: error.message().to_owned(),
         })?;
         for entry in entries(table.get_ref()) {
             let source = at(entry.offset);
@@ -486,6 +476,34 @@ mod tests {
              as UTF-8"
         );
         assert_eq!(message, expected);
+    }
+
+    #[test]
+    fn windows_refuses_a_path_whose_backslashes_happen_to_be_valid_escapes() {
+        let read = |text| Layers::new().text("h.toml", text);
+        assert_eq!(read(r#"data_dir = "C:\temp\new""#).is_err(), cfg!(windows));
+        assert!(read(r"data_dir = 'C:\temp\new'").is_ok());
+    }
+
+    #[test]
+    fn what_is_pasted_along_with_settings_is_refused_with_its_line() {
+        for (text, line) in [
+            ("```toml\nname = \"a\"\n```\n", 1),
+            ("name = \"a\"\n```", 2),
+            ("\nname\u{a0}= \"a\"", 2),
+            ("name =\u{a0}\"a\"", 1),
+            ("seeds = [\n\u{a0} \"a:1\",\n]", 2),
+            ("name = \u{201c}a\u{201d}", 1),
+            ("\u{200b}name = \"a\"", 1),
+            (r#"data_dir = "C:\Users\me""#, 1),
+            (r#"data_dir = "data\""#, 1),
+        ] {
+            let error = Layers::new().text("h.toml", text).unwrap_err().to_string();
+            assert!(
+                error.contains(&format!("line {line}:")),
+                "{text:?}: {error}"
+            );
+        }
     }
 
     #[test]

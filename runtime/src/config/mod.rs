@@ -11,11 +11,9 @@
 
 mod advertise;
 pub(crate) mod cluster_key_file;
-mod encoding;
 mod error;
 mod layers;
 mod passwords;
-mod paste_artifacts;
 mod redis;
 mod resp;
 pub(crate) mod seed_routes;

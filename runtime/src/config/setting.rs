@@ -8,6 +8,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytesize::ByteSize;
 use headcount_cluster::primitives::limits::MAX_INCARNATIONS;
 use headcount_cluster::{ClusterKey, KeyMode};
 use headcount_presence::HomeRequires;
@@ -17,12 +18,14 @@ use headcount_presence::types::limits::{
 
 use super::error::ConfigError;
 use super::passwords::{hide_passwords, redact_url};
-use super::paste_artifacts::{BACKSLASH_ADVICE, QUOTES};
 use super::redis::{DESCRIBED, is_redis_url};
 use super::{Config, RespMode};
 
 /// The prefix of every environment variable.
 pub(super) const VARIABLE_PREFIX: &str = "HEADCOUNT_";
+
+/// Opening quotation marks. Docker's `--env-file` and Windows' `set` keep them in a value.
+const QUOTES: [char; 5] = ['"', '\'', '`', '\u{2018}', '\u{201c}'];
 
 /// The allowed values of `backend`, for error messages.
 const BACKENDS: &str = "\"cluster\", a Redis URL such as \"redis://127.0.0.1:6379/0\" (rediss:// \
@@ -457,7 +460,7 @@ impl Setting {
                 *field(config) = Some(parse_text(value).ok_or_else(|| invalid("a string"))?);
             }
             Field::Path(field) => {
-                *field(config) = Some(parse_path(value).map_err(|it| invalid(&it))?);
+                *field(config) = Some(parse_path(value).map_err(invalid)?);
             }
             Field::Keys(field) => {
                 let redacted = |why: &str| {
@@ -653,12 +656,13 @@ pub(super) fn check_ranges(config: &Config) -> Result<(), ConfigError> {
 }
 
 /// The error says what is allowed.
-fn parse_path(value: &Value) -> Result<PathBuf, String> {
+fn parse_path(value: &Value) -> Result<PathBuf, &'static str> {
     let text = parse_text(value).ok_or("a path")?;
     if cfg!(windows) && text.contains(|it| it < ' ') {
-        return Err(format!(
-            "a path without control characters ({BACKSLASH_ADVICE})"
-        ));
+        return Err(
+            "a path without control characters (between double quotes, a backslash begins an \
+             escape sequence; put a Windows path in single quotes, as in 'C:\\games\\data')",
+        );
     }
     Ok(text.into())
 }
@@ -709,21 +713,18 @@ fn parse_count(value: &Value) -> Option<usize> {
     }
 }
 
-/// Reads a byte count: a number, or a string with a binary unit such as `KiB`.
+/// Reads a byte count: a number, or a string with a unit such as `KiB`.
 fn parse_bytes(value: &Value) -> Option<usize> {
     let (Value::Untyped(text) | Value::Text(text)) = value else {
         return parse_count(value);
     };
-    let (number, unit) = [("KiB", KIB), ("MiB", MIB), ("GiB", GIB)]
-        .into_iter()
-        .find_map(|(suffix, unit)| Some((text.strip_suffix(suffix)?, unit)))
-        .unwrap_or((text, 1));
-    number.trim_end().parse::<usize>().ok()?.checked_mul(unit)
+    usize::try_from(text.parse::<ByteSize>().ok()?.as_u64()).ok()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Layers;
 
     fn untyped(text: &str) -> Value {
         Value::Untyped(text.to_owned())
@@ -775,16 +776,18 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_bytes_or_have_a_binary_unit() {
+    fn sizes_are_bytes_or_have_a_unit() {
         assert_eq!(parse_bytes(&Value::Integer(65_536)), Some(65_536));
         assert_eq!(parse_bytes(&untyped("64KiB")), Some(65_536));
         assert_eq!(parse_bytes(&Value::Text("2 MiB".into())), Some(2 << 20));
+        assert_eq!(parse_bytes(&untyped("64kB")), Some(64_000));
+        let huge = Layers::new().flag("--limits-max-memory-bytes", Some("99999999999GiB"));
+        assert!(huge.and_then(Layers::finish).is_err());
         for bad in [
-            untyped("64kb"),
+            untyped("64 pages"),
             untyped("-1"),
             untyped(""),
             Value::Integer(-1),
-            untyped("99999999999GiB"),
             Value::Boolean(true),
         ] {
             assert_eq!(parse_bytes(&bad), None, "{bad:?}");

@@ -514,16 +514,14 @@ async fn wait_for_other_primary(dialer: &Dialer, current: Option<&Address>) {
 
 /// Exponential backoff with jitter, so that clients do not all reconnect at once.
 #[derive(Debug)]
-pub(crate) struct ReconnectBackoff(Duration);
+pub(crate) struct ReconnectBackoff(Backoff);
 
 impl ReconnectBackoff {
     pub(crate) fn new() -> Self {
-        Self(BACKOFF_RANGE.0)
+        Self(Backoff::new(BACKOFF_RANGE.0, BACKOFF_RANGE.1))
     }
 
     pub(crate) fn next_delay(&mut self) -> Duration {
-        let delay = self.0;
-        self.0 = (delay * 2).min(BACKOFF_RANGE.1);
-        delay.mul_f64(0.5 + crate::random::<f64>() / 2.0)
+        self.0.next_delay(&mut rand::rng())
     }
 }
