@@ -106,6 +106,8 @@ fn flush_if_idle(output: &mut impl Write, queue: &mpsc::Receiver<OutputRequest>)
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
 
     fn queue_with(texts: &[&str]) -> mpsc::Receiver<OutputRequest> {
@@ -127,24 +129,25 @@ mod tests {
 
     #[test]
     fn a_closed_output_stops_the_writer_and_drops_later_text() {
-        struct Closed;
+        struct Closed(Vec<u8>);
         impl Write for Closed {
-            fn write(&mut self, _: &[u8]) -> io::Result<usize> {
+            fn write(&mut self, attempted: &[u8]) -> io::Result<usize> {
+                self.0.extend(attempted);
                 Err(io::ErrorKind::BrokenPipe.into())
             }
             fn flush(&mut self) -> io::Result<()> {
                 Ok(())
             }
         }
-        let (sender, queue) = mpsc::channel(1);
-        sender
-            .try_send(OutputRequest::Text("a\n".to_owned()))
-            .unwrap();
-        write_all(&mut Closed, queue);
-        let output = Output { texts: sender };
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .build()
-            .unwrap();
-        runtime.block_on(output.print("b\n".to_owned()));
+        let (texts, queue) = mpsc::channel(2);
+        let (output, mut closed) = (Output { texts }, Closed(Vec::new()));
+        let print = |text: &str| output.print(text.to_owned()).now_or_never();
+        assert_eq!(["a\n", "b\n"].map(print), [Some(()); 2]);
+        write_all(&mut closed, queue);
+        assert_eq!(closed.0, b"a\n");
+        // More than the queue holds, and none waits.
+        assert_eq!(["c\n"; 3].map(print), [Some(()); 3]);
+        assert_eq!(output.flush().now_or_never(), Some(false));
+        assert_eq!(output.closed().now_or_never(), Some(()));
     }
 }
