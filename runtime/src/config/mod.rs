@@ -9,7 +9,9 @@
 //! The settings are listed once, in `setting`. File keys, variable names and spelling suggestions
 //! are derived from that table.
 
+mod addresses;
 mod advertise;
+mod backend;
 pub(crate) mod cluster_key_file;
 mod error;
 mod layers;
@@ -22,16 +24,14 @@ mod setting;
 mod unread_variables;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::NodeId;
 use headcount_cluster::keyring::MAX_KEYS;
-use headcount_cluster::primitives::addr::canonical;
-use headcount_cluster::primitives::limits::{DEFAULT_GRACE, MAX_PORTS};
-use headcount_cluster::primitives::ports;
+use headcount_cluster::primitives::limits::DEFAULT_GRACE;
 use headcount_presence::types::limits::MAX_VOTERS;
 
 pub use error::{Advice, ConfigError, Source};
@@ -54,9 +54,6 @@ pub use headcount_presence::{HomeRequires, Limits, UnknownRequirement};
 
 /// The default listen address, which is reachable only from this machine.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:7946";
-
-/// The minimum length of the HTTP token, so that it cannot be guessed.
-const MIN_TOKEN_BYTES: usize = 16;
 
 /// The maximum size of a frame between nodes, in bytes. It is not configurable, because it must be
 /// the same on all nodes. Larger operations and messages are sent in parts.
@@ -223,18 +220,6 @@ impl Config {
         self.clone().with_advertised_ip()?.resolved_cluster_config()
     }
 
-    /// Replaces a description in `advertise` with the address that it selects, so that all
-    /// listeners of a node depend on the same choice.
-    pub(crate) fn with_advertised_ip(mut self) -> Result<Self, ConfigError> {
-        if let Some(text) = &mut self.advertise
-            && parse_address(text).is_none()
-        {
-            let (listen, _) = parse_range("listen", &self.listen)?;
-            *text = advertise::resolve(text, listen.ip(), &self.seeds)?.to_string();
-        }
-        Ok(self)
-    }
-
     fn resolved_cluster_config(&self) -> Result<ClusterConfig, ConfigError> {
         setting::check_ranges(self)?;
         let voters = self.voter_ids()?;
@@ -315,39 +300,6 @@ impl Config {
             )
         };
         cluster_key_file::read(file).map_err(unusable)
-    }
-
-    /// The candidate addresses of the HTTP server, which binds the first free one. Empty if it is
-    /// disabled.
-    pub(crate) fn http_addrs(&self) -> Result<Vec<SocketAddr>, ConfigError> {
-        let Some(text) = &self.http else {
-            return Ok(Vec::new());
-        };
-        let (addr, spare_ports) = self.listen_range("http", text)?;
-        let token = self.http_token.as_ref().map(String::len);
-        if token.is_some_and(|bytes| bytes < MIN_TOKEN_BYTES) {
-            return Err(ConfigError::bad_value(
-                "http_token",
-                "shorter",
-                format!("at least {MIN_TOKEN_BYTES} bytes"),
-            ));
-        }
-        if token.is_none() && !addr.ip().is_loopback() {
-            let given = format!("{addr}, while `http_token` is not set");
-            return Err(ConfigError::bad_value(
-                "http",
-                given,
-                "a loopback address, unless `http_token` is set",
-            ));
-        }
-        if cfg!(not(feature = "http")) {
-            return Err(ConfigError::bad_value(
-                "http",
-                "set",
-                "unset, because this binary was built without the feature `http`",
-            ));
-        }
-        Ok(ports::addrs(addr, spare_ports).collect())
     }
 
     /// Checks that the node has a stable name that is valid as a directory name, since it finds its
@@ -448,288 +400,6 @@ impl Config {
         Ok(voters)
     }
 
-    /// Rejects settings that a cluster node would have to ignore.
-    pub(crate) fn check_in_cluster(&self) -> Result<(), ConfigError> {
-        match &self.redis.url {
-            None => Ok(()),
-            Some(url) => Err(ConfigError::bad_value(
-                "backend",
-                passwords::redact_url(url),
-                if cfg!(feature = "redis") {
-                    "unset for a cluster node; use `NodeBuilder::redis` to start a node on the Redis \
-                     backend"
-                } else {
-                    "unset without the cargo feature `redis`; build with `--features headcount/redis`"
-                },
-            )),
-        }
-    }
-
-    /// Returns the keys of the settings that differ from their defaults but have no effect with a
-    /// Redis backend.
-    pub fn idle_over_redis(&self) -> Vec<&'static str> {
-        let defaults = Self::default();
-        let changed = [
-            ("cluster", self.cluster != defaults.cluster),
-            ("keys", self.keys != defaults.keys),
-            ("keys_file", self.keys_file != defaults.keys_file),
-            ("key_mode", self.key_mode != defaults.key_mode),
-            ("require_key", self.require_key != defaults.require_key),
-            ("listen", self.listen != defaults.listen),
-            ("http", self.http != defaults.http),
-            ("http_token", self.http_token != defaults.http_token),
-            ("advertise", self.advertise != defaults.advertise),
-            ("seeds", self.seeds != defaults.seeds),
-            ("join_timeout", self.join_timeout != defaults.join_timeout),
-            ("require_join", self.require_join != defaults.require_join),
-            ("cluster_size", self.cluster_size != defaults.cluster_size),
-            ("zone", self.zone != defaults.zone),
-            ("data_dir", self.data_dir != defaults.data_dir),
-            (
-                "gossip_interval",
-                self.gossip_interval != defaults.gossip_interval,
-            ),
-            (
-                "detection_time",
-                self.detection_time != defaults.detection_time,
-            ),
-            ("grace", self.grace != defaults.grace),
-            ("client_grace", self.client_grace != defaults.client_grace),
-            (
-                "home_requires",
-                self.home_requires != defaults.home_requires,
-            ),
-            ("voters", self.voters != defaults.voters),
-            ("resp.*", self.resp != defaults.resp),
-        ];
-        changed
-            .into_iter()
-            .filter(|(_, changed)| *changed)
-            .map(|(key, _)| key)
-            .collect()
-    }
-
-    /// Returns the connection options of the Redis backend, or `None` if no Redis backend is
-    /// configured. It logs a warning if the backend's URL overrides other settings.
-    ///
-    /// # Errors
-    /// [`ConfigError::BadValue`] for an invalid setting.
-    #[cfg(feature = "redis")]
-    pub fn redis_options(
-        &self,
-    ) -> Result<Option<crate::backend::redis::RedisBuilder>, ConfigError> {
-        setting::check_ranges(self)?;
-        let Some(url) = &self.redis.url else {
-            return Ok(None);
-        };
-        let unused = self.idle_of_redis();
-        if !unused.is_empty() {
-            tracing::warn!(
-                "these settings have no effect, because they apply only with `backend = \"redis\"`: \
-                 {}",
-                unused.join(", ")
-            );
-        }
-        let RedisConfig {
-            host,
-            port,
-            unix_socket,
-            database,
-            user,
-            password,
-            tls,
-            ..
-        } = &self.redis;
-        let mut options = if url == DESCRIBED {
-            let options = self
-                .redis_options_at("redis://127.0.0.1:6379/0")?
-                .host_or_port(host.as_deref(), *port);
-            let options = options.database(i64::from(database.unwrap_or(0)));
-            let options = if *tls { options.tls(true) } else { options };
-            if let Some(path) = unix_socket {
-                options.unix_socket(path)
-            } else {
-                options
-            }
-        } else {
-            self.redis_options_at(url)?
-        };
-        if !url.contains('@') {
-            options = user
-                .iter()
-                .fold(options, crate::backend::redis::RedisBuilder::user);
-            options = password
-                .iter()
-                .fold(options, crate::backend::redis::RedisBuilder::password);
-        }
-        if !self.redis.sentinels.is_empty() {
-            options = options.sentinel(&self.redis.primary_name, &self.redis.sentinels);
-        }
-        Ok(Some(options))
-    }
-
-    /// Returns the keys of the Redis address and login settings that are set but have no effect
-    /// with this `backend`.
-    pub fn idle_of_redis(&self) -> Vec<&'static str> {
-        let RedisConfig {
-            url,
-            host,
-            port,
-            unix_socket,
-            database,
-            user,
-            password,
-            tls,
-            ..
-        } = &self.redis;
-        let is_described = url.as_deref() == Some(DESCRIBED);
-        let has_credentials = url.as_ref().is_none_or(|url| url.contains('@'));
-        let set = [
-            ("redis.host", host.is_some() && !is_described),
-            ("redis.port", port.is_some() && !is_described),
-            ("redis.unix_socket", unix_socket.is_some() && !is_described),
-            ("redis.database", database.is_some() && !is_described),
-            ("redis.tls", *tls && !is_described),
-            (
-                "redis.sentinels",
-                !self.redis.sentinels.is_empty() && url.is_none(),
-            ),
-            ("redis.user", user.is_some() && has_credentials),
-            ("redis.password", password.is_some() && has_credentials),
-        ];
-        set.into_iter()
-            .filter(|(_, is_unused)| *is_unused)
-            .map(|(key, _)| key)
-            .collect()
-    }
-
-    /// Returns connection options for the Redis at `url`, regardless of `backend`. All Redis
-    /// settings apply except the address and login settings.
-    ///
-    /// # Errors
-    /// [`ConfigError::BadValue`] for an invalid setting.
-    #[cfg(feature = "redis")]
-    pub fn redis_options_at(
-        &self,
-        url: &str,
-    ) -> Result<crate::backend::redis::RedisBuilder, ConfigError> {
-        setting::check_ranges(self)?;
-        let options = crate::RedisPresence::builder()
-            .url(url)
-            .key_prefix(self.redis.key_prefix.as_str());
-        let options = options
-            .lease(self.redis.lease)
-            .wait_for_redis(self.redis.wait_for_redis);
-        let mut options = options
-            .connect_timeout(self.redis.connect_timeout)
-            .command_timeout(self.redis.command_timeout);
-        let read = |setting: &'static str, file: Option<&String>, contents: &str| {
-            let outcome = file.map(|file| std::fs::read(file).map_err(|reason| (file, reason)));
-            outcome.transpose().map_err(|(file, reason)| {
-                let file = passwords::redact_pem_path(file);
-                let given = format!("{file:?}, which cannot be read: {reason}");
-                ConfigError::bad_value(
-                    setting,
-                    given,
-                    format!("a file with {contents} in PEM format"),
-                )
-            })
-        };
-        let redis = &self.redis;
-        if let Some(pem) = read(
-            "redis.root_certificates",
-            redis.root_certificates.as_ref(),
-            "certificates",
-        )? {
-            options = options.root_certificates(pem);
-        }
-        let chain = read(
-            "redis.client_certificate",
-            redis.client_certificate.as_ref(),
-            "certificates",
-        )?;
-        let key = read(
-            "redis.client_key",
-            redis.client_key.as_ref(),
-            "a private key",
-        )?;
-        match (chain, key) {
-            (Some(chain), Some(key)) => Ok(options.client_certificate(chain, key)),
-            (None, None) => Ok(options),
-            (Some(_), None) | (None, Some(_)) => Err(ConfigError::bad_value(
-                "redis.client_key",
-                "only one of it and `redis.client_certificate`".to_owned(),
-                "both settings, or neither",
-            )),
-        }
-    }
-
-    /// The name of a node with a Redis backend. It has no port, and in a container no unique
-    /// process id, to distinguish it from other nodes on its host, so the default name includes the
-    /// random number `random`.
-    #[cfg(feature = "redis")]
-    pub(crate) fn redis_node_name(&self, random: u32) -> Result<NodeId, ConfigError> {
-        self.name_or_default(&format!(":{random:08x}"))
-    }
-
-    /// Parses a listen address or port range. `0.0.0.0` means all addresses, so it becomes `[::]`
-    /// if the advertised address is IPv6. The same settings then work for both IPv4 and IPv6 pods.
-    fn listen_range(
-        &self,
-        key: &'static str,
-        text: &str,
-    ) -> Result<(SocketAddr, u16), ConfigError> {
-        let (mut addr, spare_ports) = parse_range(key, text)?;
-        if addr.ip().is_unspecified()
-            && self
-                .advertise
-                .as_deref()
-                .and_then(parse_address)
-                .is_some_and(|at| at.is_ipv6())
-        {
-            addr.set_ip(Ipv6Addr::UNSPECIFIED.into());
-        }
-        Ok((addr, spare_ports))
-    }
-
-    /// The address at which other nodes reach this one. Port 0 stands for the port that the node
-    /// will bind.
-    fn advertise_addr(
-        &self,
-        listen: SocketAddr,
-        spare_ports: u16,
-    ) -> Result<SocketAddr, ConfigError> {
-        match self.advertise.as_deref().and_then(parse_address) {
-            Some(addr) => Ok(addr),
-            None if listen.ip().is_unspecified() => Err(ConfigError::bad_value(
-                "advertise",
-                format!("not set, while `listen` is {}", self.listen),
-                "the address at which other nodes reach this one, or `auto` for the one that leads to the seeds",
-            )),
-            None if spare_ports > 0 => Ok(SocketAddr::new(listen.ip(), 0)),
-            None => Ok(listen),
-        }
-    }
-
-    fn node_id(&self, advertise: SocketAddr) -> Result<NodeId, ConfigError> {
-        let suffix = if advertise.port() == 0 {
-            String::new()
-        } else {
-            format!(":{}", advertise.port())
-        };
-        self.name_or_default(&suffix)
-    }
-
-    /// The configured name, or else the host name followed by `suffix`, which distinguishes nodes
-    /// on the same host.
-    fn name_or_default(&self, suffix: &str) -> Result<NodeId, ConfigError> {
-        let name = match &self.name {
-            Some(name) => name.clone(),
-            None => default_name(&gethostname::gethostname().to_string_lossy(), suffix),
-        };
-        NodeId::new(&name).map_err(|_| ConfigError::bad_name(&name))
-    }
-
     /// Derives the failure detector's settings. Phi grows by one per mean heartbeat interval, which
     /// is about half a gossip interval. The longest interval that is still sampled as normal is two
     /// thirds of the detection time, a value chosen by measurement.
@@ -756,54 +426,6 @@ impl Config {
     }
 }
 
-/// Parses an IP address with an optional port, which defaults to 0.
-fn parse_address(text: &str) -> Option<SocketAddr> {
-    let ip = text
-        .strip_prefix('[')
-        .and_then(|text| text.strip_suffix(']'))
-        .unwrap_or(text);
-    text.parse()
-        .or_else(|_| ip.parse().map(|ip| SocketAddr::new(ip, 0)))
-        .map(canonical)
-        .ok()
-}
-
-/// Parses an address with a port or port range. Returns the first address and the number of
-/// additional ports.
-fn parse_range(key: &'static str, text: &str) -> Result<(SocketAddr, u16), ConfigError> {
-    let range =
-        ports::split(text).and_then(|(first, spare)| Some((canonical(first.parse().ok()?), spare)));
-    range.ok_or_else(|| {
-        let allowed = format!(
-            "an IP address with a port, such as 10.0.0.1:7946 or [fd00::1]:7946, or with a range \
-             of at most {MAX_PORTS} ports, lowest first, such as 10.0.0.1:7946-7955"
-        );
-        ConfigError::bad_value(key, format!("{text:?}"), allowed)
-    })
-}
-
-/// Builds a valid node name from the host name and a suffix (`suffix`) such as `:7946`. It uses the
-/// first label of the host name, and keeps the end of a long label, because orchestrators put the
-/// unique part there. If the suffix is empty, it leaves room for a port.
-fn default_name(host: &str, suffix: &str) -> String {
-    let label = host.split('.').next().unwrap_or_default();
-    let sanitize = |c: char| {
-        if c.is_ascii_alphanumeric() || matches!(c, '_' | '-') {
-            c
-        } else {
-            '-'
-        }
-    };
-    let label: Vec<char> = label.chars().map(sanitize).collect();
-    let max_bytes = headcount_cluster::primitives::id::MAX_NODE_ID_BYTES
-        - if suffix.is_empty() { ":65535" } else { suffix }.len();
-    let end: String = label[label.len().saturating_sub(max_bytes)..]
-        .iter()
-        .collect();
-    let host = if end.is_empty() { "node" } else { &end };
-    format!("{host}{suffix}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -823,132 +445,6 @@ mod tests {
     }
 
     #[test]
-    fn the_default_name_is_the_host_and_the_port_and_always_valid() {
-        let longest = "game-dedicated-eu-west-1-production-fleet-07-7d9f8b6c5d-x2x9kab";
-        let table = [
-            ("game-1", ":7946", "game-1:7946"),
-            ("game-1.eu.example.com", ":7946", "game-1:7946"),
-            ("", ":7946", "node:7946"),
-            ("spaces and ü", ":1", "spaces-and--:1"),
-            (
-                "game-server-deployment-7d9f8b6c5d-x2x9k",
-                ":65535",
-                "game-server-deployment-7d9f8b6c5d-x2x9k:65535",
-            ),
-            (
-                longest,
-                ":7946",
-                "dedicated-eu-west-1-production-fleet-07-7d9f8b6c5d-x2x9kab:7946",
-            ),
-            (
-                longest,
-                "",
-                "edicated-eu-west-1-production-fleet-07-7d9f8b6c5d-x2x9kab",
-            ),
-        ];
-        for (host, port, expected) in table {
-            let name = default_name(host, port);
-            assert_eq!(name, expected);
-            assert!(NodeId::new(&name).is_ok(), "{name}");
-        }
-    }
-
-    #[test]
-    fn a_port_that_is_not_known_yet_is_added_to_the_name() {
-        let table = [
-            ("127.0.0.1:7946", None, Some("game-1"), false),
-            ("127.0.0.1:0", None, Some("game-1"), false),
-            ("127.0.0.1:0", None, None, true),
-            ("127.0.0.1:0", Some("10.0.0.5:7946"), None, false),
-            ("127.0.0.1:7946-7955", None, Some("game-1"), true),
-            ("127.0.0.1:7946-7955", None, None, true),
-            ("0.0.0.0:7946", Some("10.0.0.5"), Some("game-1"), false),
-            ("0.0.0.0:7946", Some("10.0.0.5"), None, true),
-        ];
-        for (listen, advertise, name, is_added) in table {
-            let (advertise, name) = (advertise.map(str::to_owned), name.map(str::to_owned));
-            let config = Config {
-                listen: listen.to_owned(),
-                advertise,
-                name,
-                ..Config::default()
-            };
-            assert_eq!(
-                config.cluster_config().unwrap().is_named_by_port,
-                is_added,
-                "{config:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn the_bound_port_is_advertised_unless_another_is_configured() {
-        let table = [
-            ("127.0.0.1:7946-7955", None, "127.0.0.1:0"),
-            ("0.0.0.0:7946-7955", Some("10.0.0.5"), "10.0.0.5:0"),
-            ("[::]:7946", Some("fd00::1"), "[fd00::1]:0"),
-            ("[::]:7946", Some("[fd00::1]"), "[fd00::1]:0"),
-            ("0.0.0.0:7946", Some("10.0.0.5:1"), "10.0.0.5:1"),
-            ("127.0.0.1:7946-7955", Some("auto"), "127.0.0.1:0"),
-            ("0.0.0.0:7946", Some("127.0.0.1/32:1"), "127.0.0.1:1"),
-        ];
-        for (listen, advertise, expected) in table {
-            let config = Config {
-                listen: listen.to_owned(),
-                advertise: advertise.map(str::to_owned),
-                ..Config::default()
-            };
-            assert_eq!(
-                config.cluster_config().unwrap().advertise,
-                expected.parse().unwrap(),
-                "{config:?}"
-            );
-        }
-    }
-
-    #[test]
-    #[cfg(feature = "http")]
-    fn a_wildcard_listen_address_becomes_ipv6_if_the_advertised_address_is() {
-        for (advertise, all) in [
-            ("fd00::1", "::"),
-            ("[fd00::1]:1", "::"),
-            ("10.0.0.5", "0.0.0.0"),
-        ] {
-            let [advertise, http, http_token] =
-                [advertise, "0.0.0.0:2", "0123456789abcdef"].map(|it| Some(it.into()));
-            let config = Config {
-                listen: "0.0.0.0:1".into(),
-                advertise,
-                http,
-                http_token,
-                ..Config::default()
-            };
-            let bound = [
-                config.cluster_config().unwrap().listen,
-                config.http_addrs().unwrap()[0],
-            ];
-            assert_eq!(bound.map(|addr| addr.ip().to_string()), [all, all]);
-        }
-    }
-
-    #[test]
-    #[cfg(all(feature = "http", feature = "resp"))]
-    fn an_ipv4_mapped_loopback_address_needs_no_credentials() {
-        let mapped = |port: u16| format!("[::ffff:127.0.0.1]:{port}");
-        let mut config = Config {
-            listen: mapped(1),
-            advertise: Some(mapped(1)),
-            http: Some(mapped(2)),
-            require_key: true,
-            ..Config::default()
-        };
-        config.resp.listen = Some(mapped(3));
-        let cluster = config.cluster_config().unwrap();
-        assert_eq!(cluster.advertise.to_string(), "127.0.0.1:1");
-        assert_eq!(cluster.listen, cluster.advertise);
-    }
-
-    #[test]
     fn a_key_given_as_keys_file_is_redacted() {
         let key = ClusterKey::generate().to_base64();
         let error = Config {
@@ -958,17 +454,6 @@ mod tests {
         .keys_in_use()
         .unwrap_err();
         assert!(!error.to_string().contains(&key), "{error}");
-    }
-
-    #[test]
-    fn settings_without_effect_on_the_redis_backend_are_listed() {
-        let token = Some("0123456789abcdef".to_owned());
-        let config = Config {
-            http_token: token,
-            name: Some("a".to_owned()),
-            ..Config::default()
-        };
-        assert_eq!(config.idle_over_redis(), ["http_token"]);
     }
 
     #[test]
