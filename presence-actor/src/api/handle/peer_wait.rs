@@ -6,8 +6,6 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
-use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor;
 
 use super::Shared;

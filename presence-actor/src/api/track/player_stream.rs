@@ -100,8 +100,9 @@ impl FollowedPlayers {
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<PlayerChanges>> {
         let mut changes = match self.follower.poll_next(context.waker()) {
             Poll::Ready(Some(changes)) => changes,
-            nothing if self.unfollowed.is_empty() => return nothing,
-            Poll::Ready(None) | Poll::Pending => PlayerChanges::default(),
+            _ if !self.unfollowed.is_empty() => PlayerChanges::default(),
+            Poll::Ready(None) => return Poll::Ready(None),
+            Poll::Pending => return Poll::Pending,
         };
         // A player who is followed again has stayed in the reader's list.
         changes.arrived.retain(|key| !self.unfollowed.remove(key));

@@ -8,7 +8,7 @@ use headcount_cluster::{NodeId, Origin, WallMs};
 use headcount_presence::api::batch;
 use headcount_presence::internal::Table;
 use headcount_presence::protocol::State;
-use headcount_presence::{Error, InspectLimits, Limits, Owner};
+use headcount_presence::{Error, Limits, Owner};
 
 /// The replica, and what the node knows of the cluster, at one instant.
 #[derive(Clone, Copy)]

@@ -26,6 +26,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use headcount_cluster::platform::executor::{self, timeout_at};
+use headcount_cluster::primitives::backoff::Backoff;
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::sync::{mpsc, watch};
 use tokio::task::unconstrained;
