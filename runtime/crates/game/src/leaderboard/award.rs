@@ -306,11 +306,6 @@ impl Committer {
                 award.status = Status::Committed;
             }
         }
-        // Nodes of release 0.1.2 evict matches without writing receipts, so write these at once.
-        match receipts.add(&added) {
-            Ok(()) | Err(Error::OutOfMemory { .. } | Error::DiskFull { .. }) => {}
-            Err(error) => return Err(error),
-        }
         self.copy_total(Some(&new), total).await
     }
 
