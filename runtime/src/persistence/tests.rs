@@ -33,7 +33,7 @@ const MAX_ALLOCATED_BYTES: u64 = 8 << 20;
 
 const NOW: WallMs = WallMs(1_800_000_000_000);
 
-/// A valid file below `tests/released/`.
+/// A valid file below `tests/stored/`.
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     signature: Signature,
@@ -41,24 +41,24 @@ struct Sample {
 }
 
 const DATA_FILES: &[Sample] = &[
-    Sample::new(DATA, "third/data"),
-    Sample::new(DATA, "fourth/data"),
-    Sample::new(DATA, "fifth/stored/actors/b/data"),
-    Sample::new(DATA, "fifth/stored/chosen-voters/a/data"),
+    Sample::new(DATA, "0.1.2/data"),
+    Sample::new(DATA, "0.1.3/data"),
+    Sample::new(DATA, "0.1.4/actors/b/data"),
+    Sample::new(DATA, "0.1.4/chosen-voters/a/data"),
     BACKUP,
 ];
-const BACKUP: Sample = Sample::new(DATA, "fifth/stored/backup");
-const COPIES_FILE: Sample = Sample::new(COPIES, "fifth/stored/actors/d/copies");
+const BACKUP: Sample = Sample::new(DATA, "0.1.4/backup");
+const COPIES_FILE: Sample = Sample::new(COPIES, "0.1.4/actors/d/copies");
 
 /// Each with the data file beside it.
 const CONSENSUS_FILES: &[(Sample, Sample)] = &[
     (
-        Sample::new(CONSENSUS, "fifth/stored/chosen-voters/a/consensus"),
-        Sample::new(DATA, "fifth/stored/chosen-voters/a/data"),
+        Sample::new(CONSENSUS, "0.1.4/chosen-voters/a/consensus"),
+        Sample::new(DATA, "0.1.4/chosen-voters/a/data"),
     ),
     (
-        Sample::new(CONSENSUS, "fifth/stored/named-voters/b/consensus"),
-        Sample::new(DATA, "fifth/stored/named-voters/b/data"),
+        Sample::new(CONSENSUS, "0.1.4/named-voters/b/consensus"),
+        Sample::new(DATA, "0.1.4/named-voters/b/data"),
     ),
 ];
 
@@ -68,8 +68,8 @@ impl Sample {
     }
 
     fn bytes(self) -> Vec<u8> {
-        let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
-        fs::read(released.join(self.path)).unwrap()
+        let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored");
+        fs::read(stored.join(self.path)).unwrap()
     }
 
     fn parse(self, file: &[u8]) -> Result<ParsedFile, DiskError> {

@@ -180,14 +180,9 @@ impl Runner {
         services
             .finish_forwarding(flushed_by - FINISH_DEADLINE)
             .await;
-        let unlingered = (self.node.presence())
+        (self.node.presence())
             .linger_all_sessions(flushed_by - LINGER_FLUSH_TIME)
             .await;
-        if unlingered > 0 {
-            tracing::warn!(target: LOG_TARGET, node = %self.node.me().node, "this node is leaving with {unlingered} sessions that it \
-                could not make linger, because it ran out of time or cannot reach most nodes. Their seats are free. \
-                `reconnect_window` keeps them in both cases");
-        }
         // The message is sent first, so that the callers whose requests fail find the state closed.
         futures::join!(actor.close(), async { dispatcher.close() });
         wait_until(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
@@ -216,7 +211,7 @@ impl Runner {
                 disk.is_finalized.store(true, Ordering::Release);
             }
         }
-        let unheard_writes = shared.read(|state, _| state.unreplicated_ops()) + unlingered as u64;
+        let unheard_writes = shared.read(|state, _| state.unreplicated_ops());
         LeaveReport {
             confirmed: outcome.confirmed,
             unconfirmed: outcome.unconfirmed,

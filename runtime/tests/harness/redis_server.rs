@@ -125,14 +125,7 @@ impl Server {
 
     /// Starts one with the ACL user from the manual, and returns options for that user.
     pub async fn with_minimal_acl() -> (Self, RedisBuilder) {
-        Self::with_acl(include_str!(
-            "../../../docs/guides/backend/redis-backend.md"
-        ))
-        .await
-    }
-
-    /// Like [`Self::with_minimal_acl`], with the user that a given manual creates.
-    pub async fn with_acl(manual: &str) -> (Self, RedisBuilder) {
+        let manual = include_str!("../../../docs/guides/backend/redis-backend.md");
         let (_, command) = manual.split_once("redis-cli ACL SETUSER").unwrap();
         let command = format!(
             "--user {}",

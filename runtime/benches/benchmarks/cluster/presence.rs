@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use headcount::config::ClusterKey;
 use headcount::{Event, Node, Presence};
-use headcount_cluster::link::handshake::PROTOCOL_MAX;
 use headcount_cluster::{Incarnation, Member, NodeId, WallMs};
 use headcount_presence::protocol::State;
 use headcount_presence::{Limits, Owner};
@@ -73,7 +72,7 @@ fn exchange_frames(a: &mut State, b: &mut State, now: WallMs) -> usize {
 fn link(a: &mut State, b: &mut State, now: WallMs) {
     for (state, peer) in [(a, member(2)), (b, member(1))] {
         state.handle_member_up(&peer, now);
-        state.handle_link_up(&peer, PROTOCOL_MAX);
+        state.handle_link_up(&peer);
     }
 }
 
