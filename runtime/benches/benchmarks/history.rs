@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use headcount::{Ack, Config, HomeRequires, Node, Presence as _};
 
-use crate::harness::measure::{median, start};
+use crate::harness::measure::median;
 
 const TURNS: usize = 9;
 const CALLS_PER_TURN: usize = 600;

@@ -522,6 +522,7 @@ impl ReconnectBackoff {
         Self(Backoff::new(BACKOFF_RANGE.0, BACKOFF_RANGE.1))
     }
 
+    #[allow(clippy::disallowed_methods)] // connections to Redis are not simulated
     pub(crate) fn next_delay(&mut self) -> Duration {
         self.0.next_delay(&mut rand::rng())
     }
