@@ -39,7 +39,7 @@ pub use simulator::full::{
 pub use simulator::script;
 pub use simulator::{net, signal};
 
-// The verification of headcount itself, for the CLI and for released programs.
+// The verification of headcount itself, for the CLI and the tests.
 #[doc(hidden)]
 pub use self::{
     shared::{entropy, generator, plan, shrinking, stage},
@@ -48,9 +48,3 @@ pub use self::{
         checkers, core, history, model, play, regressions, report, scenarios, sometimes, trial,
     },
 };
-
-// Names used by releases up to 0.1.2.
-#[doc(hidden)]
-pub use self::shared::generator as drawing;
-#[doc(hidden)]
-pub use self::simulator::isolation as alone;

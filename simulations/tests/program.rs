@@ -42,7 +42,7 @@ fn assert_deterministic(line: &str, times: usize) {
 fn every_scenario_is_deterministic_in_the_core_world() {
     assert_deterministic(
         "meta --world core",
-        headcount_simulations::scenarios::all().count(),
+        headcount_simulations::scenarios::ALL.len(),
     );
 }
 

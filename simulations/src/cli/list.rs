@@ -5,7 +5,7 @@ use headcount_simulations::scenarios;
 use super::stdout::outln;
 
 pub(super) fn print() {
-    for scenario in scenarios::all() {
+    for scenario in scenarios::ALL {
         outln!(
             "{:<26} {} ({} nodes)",
             scenario.name,

@@ -22,7 +22,7 @@ pub(super) fn run(args: &MetaArgs) -> Result<bool, ErrorMessage> {
         .map_or_else(|| vec![WorldArg::Core, WorldArg::Full], |world| vec![world]);
     let mut passed = true;
     for world in worlds.into_iter().map(WorldKind::from) {
-        for scenario in only.map_or_else(|| scenarios::all().collect(), |only| vec![only]) {
+        for scenario in only.map_or_else(|| scenarios::ALL.iter().collect(), |only| vec![only]) {
             for seed in args.seeds.clone() {
                 passed &= compare(scenario.name, seed, args.minutes, world)?;
             }
@@ -119,12 +119,12 @@ pub(super) fn print_trace(args: &PlanArgs) -> Result<bool, ErrorMessage> {
             .map(|violation| violation.words.as_str());
         return Err(messages.collect::<Vec<_>>().join("; "));
     };
-    let carried = &history.carried;
+    let traffic = &history.traffic;
     outln!(
         "{:016x} {} frames {} datagrams",
         trial.trace_hash(),
-        carried.frames,
-        carried.datagrams
+        traffic.frames,
+        traffic.datagrams
     );
     Ok(true)
 }

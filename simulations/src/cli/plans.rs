@@ -96,7 +96,10 @@ pub(super) fn find_scenario(name: &str) -> Result<&'static Scenario, ErrorMessag
                 executable_name()
             );
         }
-        let names: Vec<&str> = scenarios::all().map(|scenario| scenario.name).collect();
+        let names: Vec<&str> = scenarios::ALL
+            .iter()
+            .map(|scenario| scenario.name)
+            .collect();
         let nearest = names
             .iter()
             .max_by(|a, b| jaro_winkler(name, a).total_cmp(&jaro_winkler(name, b)));

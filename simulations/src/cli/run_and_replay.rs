@@ -86,7 +86,7 @@ fn print_replies(trial: &Trial) {
     let Some(history) = &trial.history else {
         return;
     };
-    let request = history.asked.iter().map(|request| {
+    let request = history.requests.iter().map(|request| {
         let (at, text) = report::describe_reply(request);
         (
             at,
@@ -98,7 +98,7 @@ fn print_replies(trial: &Trial) {
             ),
         )
     });
-    let received = history.heard.iter().map(|received| {
+    let received = history.events.iter().map(|received| {
         (
             received.at,
             format!(

@@ -157,9 +157,9 @@ fn measure(nodes: usize) -> Result<Measurement, ErrorMessage> {
     };
     let mut world = CoreWorld::of(&plan);
     wait_for_mesh(&mut world, nodes)?;
-    let before = world.carried();
+    let before = world.traffic();
     advance(&mut world, IDLE_MS);
-    let idle = difference(&world.carried(), &before);
+    let idle = difference(&world.traffic(), &before);
     let per_write = measure_writes(&mut world, nodes, &idle)?;
     let converged_ms = measure_convergence(&mut world, nodes)?;
     let (joined_ms, join) = measure_join(&mut world, nodes, &idle)?;
@@ -181,7 +181,7 @@ fn wait_for_mesh(world: &mut CoreWorld, nodes: usize) -> Result<u64, ErrorMessag
     let started_at = world.now_ms();
     let is_linked = |world: &CoreWorld, node| {
         world
-            .look(node)
+            .probe(node)
             .is_some_and(|probe| probe.ready && probe.linked.len() == nodes - 1)
     };
     while !(0..nodes).all(|node| is_linked(world, node)) {
@@ -208,17 +208,17 @@ fn measure_writes(
     nodes: usize,
     idle: &Traffic,
 ) -> Result<(f64, f64), ErrorMessage> {
-    let (before, started_at) = (world.carried(), world.now_ms());
+    let (before, started_at) = (world.traffic(), world.now_ms());
     for number in 0..WRITES {
         let node = number % nodes.min(WRITERS);
-        let Some(probe) = world.look(node) else {
+        let Some(probe) = world.probe(node) else {
             return Err(format!("n{node} is not running"));
         };
         let job = async move { drop(probe.presence.sadd("scale", format!("m{number}")).await) };
         world.run(node, Box::pin(job));
         advance(world, WRITE_GAP_MS);
     }
-    let written = difference(&world.carried(), &before);
+    let written = difference(&world.traffic(), &before);
     let share = (world.now_ms() - started_at) as f64 / IDLE_MS as f64;
     let per_write = |all: u64, idle: u64| (all as f64 - idle as f64 * share) / WRITES as f64;
     Ok((
@@ -236,14 +236,14 @@ fn measure_join(
 ) -> Result<(u64, f64), ErrorMessage> {
     let node = nodes - 1;
     world.inject(&Fault::Leave { node });
-    while world.look(node).is_some() {
+    while world.probe(node).is_some() {
         advance(world, STEP_MS);
     }
     advance(world, 1_000);
-    let before = world.carried();
+    let before = world.traffic();
     world.inject(&Fault::Start { node });
     let joined_ms = wait_for_mesh(world, nodes)?;
-    let joining = difference(&world.carried(), &before);
+    let joining = difference(&world.traffic(), &before);
     let share = joined_ms as f64 / IDLE_MS as f64;
     let all = |traffic: &Traffic| (traffic.frame_bytes + traffic.datagram_bytes) as f64;
     Ok((joined_ms, all(&joining) - all(idle) * share))
@@ -252,7 +252,7 @@ fn measure_join(
 /// Measures how long a write on the first node takes to reach all nodes.
 fn measure_convergence(world: &mut CoreWorld, nodes: usize) -> Result<u64, ErrorMessage> {
     let started_at = world.now_ms();
-    let Some(probe) = world.look(0) else {
+    let Some(probe) = world.probe(0) else {
         return Err("n0 is not running".to_owned());
     };
     world.run(
@@ -261,7 +261,7 @@ fn measure_convergence(world: &mut CoreWorld, nodes: usize) -> Result<u64, Error
     );
     let has = |world: &CoreWorld, node: usize| {
         let found = world
-            .look(node)
+            .probe(node)
             .and_then(|probe| probe.presence.get("scale:last").now_or_never());
         matches!(found, Some(Ok(Some(_))))
     };

@@ -13,7 +13,7 @@ use headcount_simulations::checkers::Verdict;
 use headcount_simulations::plan::Plan;
 use headcount_simulations::regressions;
 use headcount_simulations::scenarios;
-use headcount_simulations::sometimes::{self, Occurrence, Situation};
+use headcount_simulations::sometimes::{self, Occurrence};
 use headcount_simulations::trial::{Trial, WorldKind};
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 
@@ -35,7 +35,6 @@ struct RunSummary {
     virtual_ms: u64,
     requests: u64,
     occurred: BTreeMap<Occurrence, u64>,
-    situations: BTreeMap<Situation, u64>,
     /// The number of checked cases for each guarantee, in order.
     checked: Vec<CheckCount>,
     /// A description of the violations, if any.
@@ -295,11 +294,6 @@ fn run_seed(seed: &SeedRun) -> RunSummary {
         .as_ref()
         .map(sometimes::in_history)
         .unwrap_or_default();
-    let situations = trial
-        .history
-        .as_ref()
-        .map(Situation::count_in)
-        .unwrap_or_default();
     let violations = (!trial.is_good()).then(|| {
         describe_failure(
             &trial,
@@ -309,7 +303,7 @@ fn run_seed(seed: &SeedRun) -> RunSummary {
     let requests = trial
         .history
         .as_ref()
-        .map_or(0, |history| history.asked.len() as u64);
+        .map_or(0, |history| history.requests.len() as u64);
     // After a panic, no checker ran.
     let verdicts = trial.history.iter().flat_map(|_| &trial.verdicts);
     let checked = verdicts.map(CheckCount::from).collect();
@@ -317,7 +311,6 @@ fn run_seed(seed: &SeedRun) -> RunSummary {
         virtual_ms: seed.plan.storm_ms + seed.plan.calm_ms,
         requests,
         occurred,
-        situations,
         checked,
         failure: violations,
     }
@@ -331,7 +324,6 @@ struct Totals {
     requests: u64,
     virtual_ms: u64,
     occurred: BTreeMap<Occurrence, u64>,
-    situations: BTreeMap<Situation, u64>,
     checked: Vec<CheckCount>,
 }
 
@@ -343,9 +335,6 @@ impl Totals {
         self.virtual_ms += outcome.virtual_ms;
         for (occurrence, count) in &outcome.occurred {
             *self.occurred.entry(*occurrence).or_default() += count;
-        }
-        for (situation, count) in &outcome.situations {
-            *self.situations.entry(*situation).or_default() += count;
         }
         for one in &outcome.checked {
             match self
@@ -400,9 +389,6 @@ impl Totals {
         for (occurrence, count) in &self.occurred {
             outln!("  {count:>9}  {occurrence}");
         }
-        for (situation, count) in &self.situations {
-            outln!("  {count:>9}  {situation}");
-        }
         outln!("checks:");
         for CheckCount {
             guarantee,
@@ -417,14 +403,14 @@ impl Totals {
     /// Prints the events that never occurred and the guarantees that were never checked. Returns
     /// whether the coverage is acceptable.
     fn print_missing(&self, args: &SwarmArgs, exemption: Option<String>) -> bool {
-        // `storm` alone generates none of the situations.
-        let situations = Situation::all()
-            .filter(|one| args.scenario.is_none() && !self.situations.contains_key(one));
-        let missing: Vec<String> = sometimes::all()
+        let mut required = sometimes::required();
+        if args.scenario.is_none() {
+            required.extend(sometimes::OF_OTHER_SCENARIOS);
+        }
+        let missing: Vec<String> = required
             .into_iter()
             .filter(|one| !self.occurred.contains_key(one))
             .map(|one| one.to_string())
-            .chain(situations.map(|one| one.to_string()))
             .collect();
         let unchecked: Vec<&str> = self
             .checked

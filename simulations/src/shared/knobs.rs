@@ -170,7 +170,7 @@ mod tests {
             &mut CoreWorld::new(plan.seed, plan.nodes, &plan.settings),
         );
         let errors: Vec<Error> = history
-            .asked
+            .requests
             .into_iter()
             .filter_map(|request| request.answer?.1.err())
             .collect();

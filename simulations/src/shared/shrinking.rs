@@ -107,7 +107,6 @@ impl Timed for FaultPlan {
         steps.retain(|(at_ms, _)| *at_ms < storm_ms);
         let mut plan = self.clone();
         (plan.storm_ms, plan.steps) = (storm_ms, steps);
-        plan.update_version();
         plan
     }
 }

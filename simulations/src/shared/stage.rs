@@ -15,10 +15,6 @@ use headcount_cluster::Origin;
 
 use crate::shared::plan::{Fault, FaultKind};
 
-// Names used by releases up to 0.1.2.
-#[doc(hidden)]
-pub use self::{NodeProbe as Look, Traffic as Carried};
-
 /// A world in which a plan can run.
 pub trait Stage {
     /// Milliseconds of virtual time since the start.
@@ -38,7 +34,7 @@ pub trait Stage {
     fn heal(&mut self);
 
     /// Returns a node's current state, or `None` if its process is not running.
-    fn look(&self, node: usize) -> Option<NodeProbe>;
+    fn probe(&self, node: usize) -> Option<NodeProbe>;
 
     /// Returns a node's current origin, or `None` if its process is not running.
     fn origin(&self, node: usize) -> Option<Origin>;
@@ -52,13 +48,10 @@ pub trait Stage {
     fn occurred(&self) -> BTreeMap<FaultKind, u64>;
 
     /// The total traffic between nodes so far.
-    fn carried(&self) -> Traffic;
+    fn traffic(&self) -> Traffic;
 
-    /// What one machine has received so far. By default nothing is counted.
-    #[doc(hidden)]
-    fn received(&self, _node: usize) -> Received {
-        Received::default()
-    }
+    /// What one machine has received so far.
+    fn received(&self, node: usize) -> Received;
 
     /// A hash of everything that was delivered, in order, with its time.
     fn trace_hash(&self) -> u64;

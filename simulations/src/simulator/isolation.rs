@@ -13,10 +13,6 @@ use std::thread;
 use crate::shared::entropy;
 use crate::simulator::full::context;
 
-// Names used by releases up to 0.1.2.
-#[doc(hidden)]
-pub use self::run_isolated as alone;
-
 const THREAD_NAME: &str = "simulation";
 pub(crate) const STACK_BYTES: usize = 16 * 1024 * 1024;
 

@@ -1,5 +1,5 @@
-//! The history of a run: its requests, replies, received messages and node samples. With
-//! its `Deliveries`, it is the checkers' only input.
+//! The history of a run: its requests, replies, received messages and node samples. It is
+//! the checkers' only input.
 //!
 //! A history is plain data, so a test can give a checker a faulty one. Times are milliseconds of
 //! virtual time since the start. Clients and nodes are identified by their numbers in the plan, and
@@ -18,20 +18,8 @@ use headcount_cluster::Origin;
 use crate::shared::plan::{ClientRequest, FaultKind, Plan};
 use crate::shared::stage::{Received, Traffic};
 
-// Names used by releases up to 0.1.2.
-#[doc(hidden)]
-pub use self::{
-    FINAL_SAMPLE_LEAD_MS as BEFORE_THE_END_MS, KeyContents as Shown, NodeSample as Seen,
-    ProcessEnd as End, ReadyRecord as Readied, ReceivedEvent as Heard, RequestRecord as Asked,
-    WatchedCopy as Copied,
-};
-
 /// A version vector: the highest sequence number that a node has applied from each origin.
 pub type Vector = BTreeMap<Origin, u64>;
-
-/// What each machine had received at each of a history's samples, indexed by sample and node. It is
-/// separate because the released [`History`] cannot gain a field.
-pub(crate) type Deliveries = Vec<Vec<Received>>;
 
 /// The prefix of the keys that store the presences of each topic.
 pub const PRESENCE_PREFIX: &str = "headcount:presence:";
@@ -45,15 +33,15 @@ pub struct History {
     /// The plan.
     pub plan: Plan,
     /// The clients' requests, in the order in which they were made.
-    pub asked: Vec<RequestRecord>,
+    pub requests: Vec<RequestRecord>,
     /// The events that subscribers received, in the order of delivery for each subscriber.
-    pub heard: Vec<ReceivedEvent>,
+    pub events: Vec<ReceivedEvent>,
     /// The final copies held by the watchers of keys and topics.
-    pub copied: Vec<WatchedCopy>,
+    pub copies: Vec<WatchedCopy>,
     /// The processes that ran.
     pub processes: Vec<Process>,
     /// The version vector of each process when it became ready.
-    pub readied: Vec<ReadyRecord>,
+    pub ready_records: Vec<ReadyRecord>,
     /// Samples of all nodes, taken at regular intervals and after each fault.
     pub samples: Vec<Sample>,
     /// When the remaining faults were healed.
@@ -61,7 +49,7 @@ pub struct History {
     /// How often each kind of fault took effect.
     pub occurred: BTreeMap<FaultKind, u64>,
     /// The total traffic between nodes.
-    pub carried: Traffic,
+    pub traffic: Traffic,
     /// The hash of the world's trace.
     pub trace_hash: u64,
 }
@@ -230,7 +218,9 @@ pub struct Sample {
     /// The state of each node, or `None` if no process is running on it.
     pub nodes: Vec<Option<NodeSample>>,
     /// The total traffic between nodes so far.
-    pub carried: Traffic,
+    pub traffic: Traffic,
+    /// What each machine has received so far.
+    pub received: Vec<Received>,
     /// How many snapshot transfers faults have interrupted so far. The plan does not determine when
     /// that happens.
     pub broken_snapshots: u64,

@@ -17,12 +17,8 @@ use crate::simulator::full::Simulation;
 use crate::simulator::isolation::run_isolated;
 use crate::verification::checkers::{self, Verdict, Violation};
 use crate::verification::core::CoreWorld;
-use crate::verification::history::{Deliveries, History};
+use crate::verification::history::History;
 use crate::verification::{play, scenarios};
-
-// Names used by releases up to 0.1.2.
-#[doc(hidden)]
-pub use self::WorldKind as Where;
 
 /// The world in which a plan runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -101,21 +97,20 @@ impl Trial {
 fn run_and_check(plan: &Plan, world: WorldKind) -> Result<(History, Vec<Verdict>), String> {
     let plan = plan.clone();
     run_isolated(plan.seed, move || {
-        let (history, deliveries) = play(&plan, world);
-        let mut verdicts = checkers::check(&history);
-        verdicts.push(checkers::check_catching_up(&history, &deliveries));
+        let history = play(&plan, world);
+        let verdicts = checkers::check(&history);
         (history, verdicts)
     })
 }
 
-fn play(plan: &Plan, world: WorldKind) -> (History, Deliveries) {
+fn play(plan: &Plan, world: WorldKind) -> History {
     match world {
-        WorldKind::Core => play::play_metered(plan, &mut CoreWorld::of(plan)),
+        WorldKind::Core => play::play(plan, &mut CoreWorld::of(plan)),
         WorldKind::Full => Simulation::of_plan(plan)
             .configure(|config| config.keys.extend(cluster_key(plan)))
             // Guarantees must also hold with persistence enabled.
             .configure(|config| config.data_dir = has_disks(plan).then(|| "data".into()))
-            .run(|world| play::play_metered(plan, world)),
+            .run(|world| play::play(plan, world)),
     }
 }
 

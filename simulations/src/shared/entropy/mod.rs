@@ -18,10 +18,6 @@ use std::time::Duration;
 
 use self::coverage::Uncontrolled;
 
-// Names used by releases up to 0.1.2.
-#[doc(hidden)]
-pub use self::seed_thread as arm;
-
 thread_local! {
     /// The state of this thread's random stream.
     static STREAM: Cell<Option<u64>> = const { Cell::new(None) };

@@ -14,7 +14,7 @@ use crate::shared::plan::{ClientRequest, Event, Fault, HandleKind, Plan, Setting
 #[derive(Debug)]
 pub struct PlanBuilder {
     /// The random number generator.
-    pub dice: SeededRng,
+    pub rng: SeededRng,
     /// The number of nodes.
     pub nodes: usize,
     /// When the fault phase ends, and with it all requests and faults, in milliseconds.
@@ -40,7 +40,7 @@ impl PlanBuilder {
         };
         let storm_ms = storm.as_millis() as u64;
         Self {
-            dice: SeededRng::new(seed),
+            rng: SeededRng::new(seed),
             nodes,
             storm_ms,
             settings,
@@ -122,8 +122,8 @@ impl PlanBuilder {
     /// Blocks either streams or datagrams between a host and all other nodes, in one direction or
     /// both, until `until_ms`.
     pub fn block(&mut self, at_ms: u64, until_ms: u64, host: usize) {
-        let blocks_streams = self.dice.percent(60);
-        let directions = self.dice.below(3);
+        let blocks_streams = self.rng.percent(60);
+        let directions = self.rng.below(3);
         for other in (0..self.nodes).filter(|other| *other != host) {
             for (from, to, is_open) in [
                 (host, other, directions == 1),
@@ -163,7 +163,7 @@ impl PlanBuilder {
 
     /// Crashes or powers off a node, and starts it again at `until_ms`.
     pub fn restart(&mut self, at_ms: u64, until_ms: u64, node: usize) {
-        let fault = if self.dice.percent(50) {
+        let fault = if self.rng.percent(50) {
             Fault::Crash { node }
         } else {
             Fault::PowerOff { node }
@@ -194,13 +194,13 @@ impl PlanBuilder {
 
     /// Returns a random clock skew of up to `max_ms`, ahead or behind.
     pub fn off_by(&mut self, max_ms: i64) -> i64 {
-        self.dice.below(2 * max_ms as u64) as i64 - max_ms
+        self.rng.below(2 * max_ms as u64) as i64 - max_ms
     }
 
     /// Splits the nodes into two random groups, neither of which is empty.
     pub fn parts(&mut self) -> (Vec<usize>, Vec<usize>) {
-        let order = self.dice.shuffled(self.nodes);
-        let first = self.dice.between(1, self.nodes.max(2) as u64 - 1) as usize;
+        let order = self.rng.shuffled(self.nodes);
+        let first = self.rng.between(1, self.nodes.max(2) as u64 - 1) as usize;
         let (one, other) = order.split_at(first.min(order.len()));
         (one.to_vec(), other.to_vec())
     }
@@ -212,7 +212,7 @@ impl PlanBuilder {
         let mut at = from_ms;
         while at < self.storm_ms {
             moments.push(at);
-            at += self.dice.between(min_gap_ms, max_gap_ms).max(1);
+            at += self.rng.between(min_gap_ms, max_gap_ms).max(1);
         }
         moments
     }

@@ -119,9 +119,9 @@ impl FaultType {
     /// seed's other faults.
     pub const CALL_FAULTS: &[Self] = &[Self::SlowCalls, Self::CallTimeouts];
 
-    /// The types from `Crashes` to `FullDisks`. The others are not included, because a longer list
-    /// would change the plan of every seed.
-    pub const ALL: &[Self] = &[
+    /// The types that every exploration begins with, if it has the disks for them. Another list would
+    /// change the plan of every seed.
+    pub(crate) const DEFAULTS: &[Self] = &[
         Self::Crashes,
         Self::Leaves,
         Self::Pauses,
@@ -137,7 +137,6 @@ impl FaultType {
         Self::LostDisks,
         Self::SlowDisks,
         Self::FullRestarts,
-        Self::FullDisks,
     ];
 
     pub(crate) fn needs_disks(self) -> bool {
@@ -178,9 +177,9 @@ pub(crate) fn fault_plan(
 /// It has none of the types that would shorten the partition or restart a server.
 pub(crate) fn long_outage_plan(seed: u64, machines: Machines, types: &[FaultType]) -> FaultPlan {
     let mut builder = PlanBuilder::new("exploration", seed, machines.nodes, LONG_OUTAGE_STORM);
-    let mut nodes = builder.dice.shuffled(machines.nodes);
-    let others = nodes.split_off(1 + builder.dice.index(machines.nodes / 2));
-    let from_ms = FIRST_FAULT_MS + builder.dice.below(8_000);
+    let mut nodes = builder.rng.shuffled(machines.nodes);
+    let others = nodes.split_off(1 + builder.rng.index(machines.nodes / 2));
+    let from_ms = FIRST_FAULT_MS + builder.rng.below(8_000);
     builder.silence(from_ms, from_ms + LONG_OUTAGE_MS, &nodes, &others);
     builder.silence(from_ms, from_ms + LONG_OUTAGE_MS, &others, &nodes);
     let spare_servers = [
@@ -202,18 +201,18 @@ fn finish_plan(mut builder: PlanBuilder, machines: Machines, types: &[FaultType]
         types.retain(|it| *it != FaultType::FailedCalls);
         windows.extend(backend_outages(&builder));
     }
-    let dice = &mut builder.dice;
-    let mut order = dice.shuffled(types.len());
-    order.truncate(dice.between(2, 6) as usize);
+    let rng = &mut builder.rng;
+    let mut order = rng.shuffled(types.len());
+    order.truncate(rng.between(2, 6) as usize);
     let mix: Vec<_> = order
         .iter()
-        .map(|it| (types[*it], dice.spread(1, 4)))
+        .map(|it| (types[*it], rng.spread(1, 4)))
         .collect();
-    let gap_ms = dice.spread(2_000, 8_000);
-    let first_ms = FIRST_FAULT_MS + dice.below(2_000);
+    let gap_ms = rng.spread(2_000, 8_000);
+    let first_ms = FIRST_FAULT_MS + rng.below(2_000);
     let mut others = Vec::new();
     for at_ms in builder.moments(first_ms, gap_ms / 2, gap_ms * 3 / 2) {
-        if let Some(selected) = builder.dice.weighted(&mix) {
+        if let Some(selected) = builder.rng.weighted(&mix) {
             others.extend(generate(&mut builder, machines, at_ms, selected));
         }
     }
@@ -225,29 +224,28 @@ fn finish_plan(mut builder: PlanBuilder, machines: Machines, types: &[FaultType]
     );
     plan.steps.extend(windows);
     plan.steps.sort_by_key(|(at_ms, _)| *at_ms);
-    plan.update_version();
     plan
 }
 
 /// The times at which servers have faults at calls. They are drawn with a generator of their own, so
 /// the other faults of a seed stay the same.
 fn call_fault_windows(builder: &PlanBuilder, types: &[FaultType]) -> Vec<(u64, Disruption)> {
-    let mut dice = builder.dice.fork(FaultType::SlowCalls as u64);
-    if types.is_empty() || dice.percent(25) {
+    let mut rng = builder.rng.fork(FaultType::SlowCalls as u64);
+    if types.is_empty() || rng.percent(25) {
         return Vec::new();
     }
-    let count = dice.between(2, MAX_CALL_FAULT_WINDOWS);
+    let count = rng.between(2, MAX_CALL_FAULT_WINDOWS);
     let window = |_| {
         // A program makes many of its calls only once, at its start.
-        let at_ms = if dice.percent(50) {
+        let at_ms = if rng.percent(50) {
             0
         } else {
-            dice.below(builder.storm_ms)
+            rng.below(builder.storm_ms)
         };
-        let node = dice.index(builder.nodes);
-        let ms = dice.between(builder.storm_ms / 4, builder.storm_ms);
-        let seed = dice.below(1 << 32);
-        let disruption = if dice.one(types) == FaultType::SlowCalls {
+        let node = rng.index(builder.nodes);
+        let ms = rng.between(builder.storm_ms / 4, builder.storm_ms);
+        let seed = rng.below(1 << 32);
+        let disruption = if rng.one(types) == FaultType::SlowCalls {
             Disruption::SlowCalls { node, ms, seed }
         } else {
             Disruption::CallTimeouts { node, ms, seed }
@@ -259,13 +257,13 @@ fn call_fault_windows(builder: &PlanBuilder, types: &[FaultType]) -> Vec<(u64, D
 
 /// The times at which calls fail, which have a generator of their own too.
 fn backend_outages(builder: &PlanBuilder) -> Vec<(u64, Disruption)> {
-    let mut dice = builder.dice.fork(FaultType::FailedCalls as u64);
+    let mut rng = builder.rng.fork(FaultType::FailedCalls as u64);
     let mut steps = Vec::new();
-    for _ in 0..dice.between(1, MAX_BACKEND_OUTAGES) {
-        let at_ms = dice.between(FIRST_FAULT_MS, builder.storm_ms - 1);
-        let ms = dice.between(1_000, 10_000).min(builder.storm_ms - at_ms);
-        let (only, seed) = (dice.index(builder.nodes), dice.below(1 << 32));
-        let nodes = if dice.percent(50) {
+    for _ in 0..rng.between(1, MAX_BACKEND_OUTAGES) {
+        let at_ms = rng.between(FIRST_FAULT_MS, builder.storm_ms - 1);
+        let ms = rng.between(1_000, 10_000).min(builder.storm_ms - at_ms);
+        let (only, seed) = (rng.index(builder.nodes), rng.below(1 << 32));
+        let nodes = if rng.percent(50) {
             only..only + 1
         } else {
             0..builder.nodes
@@ -284,8 +282,8 @@ fn generate(
 ) -> Vec<(u64, Disruption)> {
     use FaultClass as Class;
 
-    let dice = &mut builder.dice;
-    let (node, ms) = (dice.index(builder.nodes), dice.spread(1_000, 20_000));
+    let rng = &mut builder.rng;
+    let (node, ms) = (rng.index(builder.nodes), rng.spread(1_000, 20_000));
     let once = |disruption| vec![(at_ms, disruption)];
     let classes: &[Class] = match selected {
         FaultType::Crashes => &[Class::Restarts],
@@ -300,7 +298,7 @@ fn generate(
             Class::Narrows,
         ],
         FaultType::Clocks => &[Class::Clocks],
-        FaultType::ClientDisconnects if dice.percent(50) => {
+        FaultType::ClientDisconnects if rng.percent(50) => {
             return once(Disruption::ResetClients { node });
         }
         FaultType::ClientDisconnects => return once(Disruption::CutClients { node, ms }),
@@ -317,12 +315,12 @@ fn generate(
         FaultType::LostDisks => return once(Disruption::LoseDisk { node }),
         FaultType::SlowDisks => {
             let slow = |sync_ms| Disruption::SlowDisk { node, sync_ms };
-            return vec![(at_ms, slow(dice.spread(50, 2_000))), (at_ms + ms, slow(0))];
+            return vec![(at_ms, slow(rng.spread(50, 2_000))), (at_ms + ms, slow(0))];
         }
         FaultType::FullRestarts => return once(Disruption::FullRestart),
         FaultType::FullDisks => {
-            let free_bytes = dice.spread(100, 200_000) as usize;
-            let nodes = if dice.percent(50) {
+            let free_bytes = rng.spread(100, 200_000) as usize;
+            let nodes = if rng.percent(50) {
                 node..node + 1
             } else {
                 0..builder.nodes
@@ -335,7 +333,7 @@ fn generate(
             return nodes.map(|node| (at_ms, fill(node))).collect();
         }
         FaultType::FlappingLinks => {
-            let outage_ms = dice.spread(300, 3_000);
+            let outage_ms = rng.spread(300, 3_000);
             return once(Disruption::FlapLink {
                 node,
                 outage_ms,
@@ -344,7 +342,7 @@ fn generate(
             });
         }
         FaultType::StallingDisks => {
-            let outage_ms = dice.spread(300, 3_000);
+            let outage_ms = rng.spread(300, 3_000);
             return once(Disruption::StallDisk {
                 node,
                 outage_ms,
@@ -353,7 +351,7 @@ fn generate(
             });
         }
         FaultType::StarvedProcesses => {
-            let period_ms = dice.spread(100, 1_000);
+            let period_ms = rng.spread(100, 1_000);
             return once(Disruption::Starve {
                 node,
                 outage_ms: period_ms - period_ms / 20,
@@ -363,23 +361,23 @@ fn generate(
         }
         FaultType::BadClientNetworks => {
             return once(Disruption::DegradeClient {
-                client: dice.index(machines.clients),
-                loss_percent: dice.between(0, 30) as u8,
-                duplicate_percent: dice.between(0, 20) as u8,
-                max_latency_ms: dice.spread(50, 800),
+                client: rng.index(machines.clients),
+                loss_percent: rng.between(0, 30) as u8,
+                duplicate_percent: rng.between(0, 20) as u8,
+                max_latency_ms: rng.spread(50, 800),
                 ms,
             });
         }
         FaultType::ClientFreezes => {
-            let client = dice.index(machines.clients);
+            let client = rng.index(machines.clients);
             return once(Disruption::FreezeClient { client, ms });
         }
         FaultType::ClientCrashes => {
-            let client = dice.index(machines.clients);
+            let client = rng.index(machines.clients);
             return once(Disruption::CrashClient { client, ms });
         }
         FaultType::ServiceCrashes => {
-            let service = dice.index(machines.services);
+            let service = rng.index(machines.services);
             return once(Disruption::CrashService { service, ms });
         }
         // These have windows of their own.
@@ -387,15 +385,15 @@ fn generate(
             return Vec::new();
         }
         FaultType::ServiceOutages => {
-            let service = dice.index(machines.services);
-            return once(if dice.percent(50) {
+            let service = rng.index(machines.services);
+            return once(if rng.percent(50) {
                 Disruption::PauseService { service, ms }
             } else {
                 Disruption::CutService { service, ms }
             });
         }
     };
-    let class = dice.one(classes);
+    let class = rng.one(classes);
     add_fault(builder, &mut Deaths::among(builder.nodes), at_ms, class);
     Vec::new()
 }

@@ -91,17 +91,11 @@ impl FaultProfile {
         }
     }
 
-    /// The former name of [`random`](Self::random).
-    #[doc(hidden)]
-    pub fn drawn(rng: &mut SeededRng, storm_ms: u64) -> Self {
-        Self::random(rng, storm_ms)
-    }
-
     /// Adds faults to a plan, from after the cluster has formed to the end of the fault phase.
     pub fn draw(&self, builder: &mut PlanBuilder) {
         let mut deaths = Deaths::among(builder.nodes);
         for at in builder.moments(5_000, self.gap_ms / 2, self.gap_ms * 3 / 2) {
-            let Some(class) = builder.dice.weighted(&self.mix) else {
+            let Some(class) = builder.rng.weighted(&self.mix) else {
                 return;
             };
             add_fault(builder, &mut deaths, at, class);
@@ -146,13 +140,13 @@ pub(super) fn add_fault(
     class: FaultClass,
 ) {
     match class {
-        FaultClass::Loss if builder.dice.percent(30) => {
-            let host = builder.dice.index(builder.nodes);
-            let until = at + builder.dice.spread(1_000, 40_000);
+        FaultClass::Loss if builder.rng.percent(30) => {
+            let host = builder.rng.index(builder.nodes);
+            let until = at + builder.rng.spread(1_000, 40_000);
             builder.block(at, until, host);
         }
         FaultClass::Loss => {
-            let percent = builder.dice.between(1, 30) as u8;
+            let percent = builder.rng.between(1, 30) as u8;
             on_all_links(
                 builder,
                 at,
@@ -165,7 +159,7 @@ pub(super) fn add_fault(
             );
         }
         FaultClass::Repetition => {
-            let percent = builder.dice.between(1, 30) as u8;
+            let percent = builder.rng.between(1, 30) as u8;
             on_all_links(
                 builder,
                 at,
@@ -180,51 +174,51 @@ pub(super) fn add_fault(
         FaultClass::Reordering => add_reordering(builder, at),
         FaultClass::Clogs => {
             if let Some((from, to)) = random_link(builder) {
-                let ms = builder.dice.spread(50, 5_000) as u32;
+                let ms = builder.rng.spread(50, 5_000) as u32;
                 builder.fault(at, Fault::Clog { from, to, ms });
-                let until = at + builder.dice.between(500, 10_000);
+                let until = at + builder.rng.between(500, 10_000);
                 builder.fault(until, Fault::Clog { from, to, ms: 0 });
             }
         }
         FaultClass::Partitions => {
             let (one, other) = random_split(builder);
-            let until = at + builder.dice.spread(200, 90_000);
+            let until = at + builder.rng.spread(200, 90_000);
             builder.partition(at, until, &one, &other);
         }
         FaultClass::OneWay => {
             let (one, other) = random_split(builder);
-            let until = at + builder.dice.spread(200, 60_000);
+            let until = at + builder.rng.spread(200, 60_000);
             builder.silence(at, until, &one, &other);
         }
         FaultClass::Restarts => {
-            let node = deaths.pick_survivor(&mut builder.dice);
-            let until = at + builder.dice.spread(50, 60_000);
+            let node = deaths.pick_survivor(&mut builder.rng);
+            let until = at + builder.rng.spread(50, 60_000);
             builder.restart(at, until, node);
         }
         FaultClass::Deaths => {
-            if let Some(node) = deaths.kill_one(&mut builder.dice) {
+            if let Some(node) = deaths.kill_one(&mut builder.rng) {
                 builder.fault(at, Fault::PowerOff { node });
             }
         }
         FaultClass::Leaves => {
-            let node = deaths.pick_survivor(&mut builder.dice);
-            let until = at + builder.dice.spread(200, 30_000);
+            let node = deaths.pick_survivor(&mut builder.rng);
+            let until = at + builder.rng.spread(200, 30_000);
             builder.redeploy(at, until, node);
         }
         FaultClass::Pauses => {
-            let until = at + builder.dice.spread(1_000, 60_000);
-            if builder.dice.percent(15) {
+            let until = at + builder.rng.spread(1_000, 60_000);
+            if builder.rng.percent(15) {
                 // Simulates the suspension of a machine that hosts all nodes.
                 (0..builder.nodes).for_each(|node| builder.pause(at, until, node));
             } else {
-                let node = builder.dice.index(builder.nodes);
+                let node = builder.rng.index(builder.nodes);
                 builder.pause(at, until, node);
             }
         }
         FaultClass::Clocks => {
-            let node = builder.dice.index(builder.nodes);
-            let skew_ms = builder.dice.spread(100, 600_000) as i64;
-            let ahead_ms = if builder.dice.percent(50) {
+            let node = builder.rng.index(builder.nodes);
+            let skew_ms = builder.rng.spread(100, 600_000) as i64;
+            let ahead_ms = if builder.rng.percent(50) {
                 skew_ms
             } else {
                 -skew_ms
@@ -233,7 +227,7 @@ pub(super) fn add_fault(
         }
         FaultClass::Narrows => {
             if let Some((from, to)) = random_link(builder) {
-                let bytes_per_second = builder.dice.spread(200, 20_000) as u32;
+                let bytes_per_second = builder.rng.spread(200, 20_000) as u32;
                 builder.fault(
                     at,
                     Fault::Narrow {
@@ -242,23 +236,23 @@ pub(super) fn add_fault(
                         bytes_per_second,
                     },
                 );
-                let until = at + builder.dice.between(1_000, 30_000);
+                let until = at + builder.rng.between(1_000, 30_000);
                 builder.fault(until, Fault::Widen { from, to });
             }
         }
         FaultClass::BrokenSnapshots => interrupt_snapshot(builder, deaths, at),
         FaultClass::JoinsInParts => {
-            let node = deaths.pick_survivor(&mut builder.dice);
+            let node = deaths.pick_survivor(&mut builder.rng);
             let (one, other) = random_split(builder);
-            let length = builder.dice.between(5_000, 40_000);
+            let length = builder.rng.between(5_000, 40_000);
             builder.restart(at, at + length / 3, node);
             builder.partition(at + length / 6, at + length, &one, &other);
         }
         FaultClass::RollingRestarts => {
             // All nodes should restart within half of the fault phase.
             let longest_gap = (builder.storm_ms / 2 / builder.nodes as u64).clamp(1_000, 15_000);
-            let gap = builder.dice.spread(500, longest_gap);
-            for (index, node) in builder.dice.shuffled(builder.nodes).into_iter().enumerate() {
+            let gap = builder.rng.spread(500, longest_gap);
+            for (index, node) in builder.rng.shuffled(builder.nodes).into_iter().enumerate() {
                 if !deaths.dead[node] {
                     let from = at + index as u64 * gap;
                     builder.redeploy(from, from + gap * 2 / 3, node);
@@ -275,7 +269,7 @@ fn on_all_links(
     begin: impl Fn(usize, usize) -> Fault,
     end: impl Fn(usize, usize) -> Fault,
 ) {
-    let until = at + builder.dice.between(2_000, 40_000);
+    let until = at + builder.rng.between(2_000, 40_000);
     for from in 0..builder.nodes {
         for to in (0..builder.nodes).filter(|to| *to != from) {
             builder.fault(at, begin(from, to));
@@ -285,11 +279,11 @@ fn on_all_links(
 }
 
 fn add_reordering(builder: &mut PlanBuilder, at: u64) {
-    let until = at + builder.dice.between(2_000, 40_000);
+    let until = at + builder.rng.between(2_000, 40_000);
     let (normal_min, normal_max) = builder.settings.latency_ms;
-    for _ in 0..builder.dice.between(1, builder.nodes as u64) {
+    for _ in 0..builder.rng.between(1, builder.nodes as u64) {
         if let Some((from, to)) = random_link(builder) {
-            let max_ms = builder.dice.spread(20, 500) as u32;
+            let max_ms = builder.rng.spread(20, 500) as u32;
             builder.fault(
                 at,
                 Fault::Delay {
@@ -314,8 +308,8 @@ fn add_reordering(builder: &mut PlanBuilder, at: u64) {
 
 /// Restarts a node and interrupts its snapshot transfer, whichever peer it loads from.
 fn interrupt_snapshot(builder: &mut PlanBuilder, deaths: &Deaths, at: u64) {
-    let to = deaths.pick_survivor(&mut builder.dice);
-    let start = at + builder.dice.between(500, 20_000);
+    let to = deaths.pick_survivor(&mut builder.rng);
+    let start = at + builder.rng.between(500, 20_000);
     builder.restart(at, start, to);
     for from in (0..builder.nodes).filter(|from| *from != to) {
         builder.fault(start - 1, Fault::BreakSnapshot { from, to });
@@ -324,14 +318,14 @@ fn interrupt_snapshot(builder: &mut PlanBuilder, deaths: &Deaths, at: u64) {
 
 /// Picks a directed link, if there are at least two nodes.
 fn random_link(builder: &mut PlanBuilder) -> Option<(usize, usize)> {
-    let order = builder.dice.shuffled(builder.nodes);
+    let order = builder.rng.shuffled(builder.nodes);
     Some((*order.first()?, *order.get(1)?))
 }
 
 /// Splits the nodes into two groups: at random, into one node and the rest, or into halves.
 fn random_split(builder: &mut PlanBuilder) -> (Vec<usize>, Vec<usize>) {
-    let mut order = builder.dice.shuffled(builder.nodes);
-    match builder.dice.below(3) {
+    let mut order = builder.rng.shuffled(builder.nodes);
+    match builder.rng.below(3) {
         0 => builder.parts(),
         1 => {
             let others = order.split_off(1);

@@ -37,14 +37,14 @@ impl PlanBuilder {
             .into_iter()
             .enumerate()
         {
-            let nodes = self.dice.shuffled(self.nodes);
+            let nodes = self.rng.shuffled(self.nodes);
             let turn = Turn {
                 number,
                 writer: nodes[0],
                 receiver: nodes[1],
             };
             let written_at = turn.write(self, at + PAUSE_MS);
-            match self.dice.below(5) {
+            match self.rng.below(5) {
                 0 | 1 => turn.pass_lock(self, at, written_at),
                 2 => turn.pass_job(self, at, written_at),
                 3 => turn.pass_swap(self, written_at),
@@ -69,17 +69,17 @@ impl Turn {
     /// probably completed.
     fn write(&self, builder: &mut PlanBuilder, at: u64) -> u64 {
         let key = format!("guarded:{}", self.number);
-        let (via, args, takes_ms) = match builder.dice.below(4) {
+        let (via, args, takes_ms) = match builder.rng.below(4) {
             0 | 1 => (HandleKind::Shared, format!("SET {key} 1"), 1),
             2 => (
                 HandleKind::Shared,
                 format!("GETSET {key} 1"),
-                builder.dice.spread(5, 100),
+                builder.rng.spread(5, 100),
             ),
             _ => (
                 HandleKind::Atomic,
                 format!("INCRBY {key} 1"),
-                builder.dice.spread(5, 100),
+                builder.rng.spread(5, 100),
             ),
         };
         self.as_writer(builder, at, command(via, args));
@@ -97,7 +97,7 @@ impl Turn {
             seconds: None,
         };
         self.as_writer(builder, at, shared(format!("SET {key} {first} NX")));
-        let request = if builder.dice.percent(50) {
+        let request = if builder.rng.percent(50) {
             shared(format!("DEL {key}"))
         } else {
             release(&first)
@@ -120,7 +120,7 @@ impl Turn {
             written_at,
             shared(format!("RPUSH {key} job.{}", self.number)),
         );
-        if builder.dice.percent(50) {
+        if builder.rng.percent(50) {
             self.as_receiver(builder, at, shared(format!("BLPOP {key} 2")));
         } else {
             for after in [3, 15, 250] {
@@ -136,7 +136,7 @@ impl Turn {
             written_at,
             shared(format!("GETSET {key} first.{}", self.number)),
         );
-        let at = written_at + builder.dice.spread(2, 50);
+        let at = written_at + builder.rng.spread(2, 50);
         self.as_receiver(
             builder,
             at,

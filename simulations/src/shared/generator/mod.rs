@@ -19,11 +19,5 @@ pub use faults::{FaultClass, FaultProfile};
 pub use rng::SeededRng;
 pub use workload::{Activity, Workload};
 
-// Names used by releases up to 0.1.2.
-#[doc(hidden)]
-pub use self::{
-    FaultClass as Trouble, FaultProfile as Weather, PlanBuilder as Draft, SeededRng as Dice,
-};
-
 /// The prefix of the keys of atomic counters. Another one would change the run of every seed.
 pub(crate) const ATOMIC_PREFIX: &str = "homed";

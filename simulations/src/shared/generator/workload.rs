@@ -12,11 +12,9 @@ use crate::shared::plan::{ClientRequest, HandleKind};
 
 /// A category of client requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(clippy::manual_non_exhaustive)] // the hidden variant is a former name
 pub enum Activity {
-    /// The former name of [`Entries`](Self::Entries).
-    #[doc(hidden)]
-    Rows,
+    /// Commands on shared strings, counters, sets, hashes and lists, which have a serial witness.
+    Entries,
     /// Ephemeral entries owned by nodes and sessions, and ending sessions.
     Owned,
     /// Commands of all types on the same keys, which causes type conflicts and expiry.
@@ -40,13 +38,6 @@ pub enum Activity {
 }
 
 impl Activity {
-    /// Commands on shared strings, counters, sets, hashes and lists, which have a serial witness.
-    ///
-    /// Use it like a variant. To match a reference, write `&` before it.
-    #[doc(alias = "Rows")]
-    #[allow(non_upper_case_globals)] // used as a variant
-    pub const Entries: Self = Self::Rows;
-
     /// All activities.
     pub const ALL: [Self; 11] = [
         Self::Entries,
@@ -117,17 +108,11 @@ impl Workload {
         }
     }
 
-    /// The former name of [`random`](Self::random).
-    #[doc(hidden)]
-    pub fn drawn(rng: &mut SeededRng, storm_ms: u64) -> Self {
-        Self::random(rng, storm_ms)
-    }
-
     /// Adds client requests to a plan, until the end of the fault phase.
     pub fn draw(&self, builder: &mut PlanBuilder) {
         let counters = vec![0; builder.nodes * CLIENTS_PER_NODE];
         // Patterns use a separate generator, so they do not affect the rest of a seed's plan.
-        let (rng, pattern_rng) = (builder.dice.fork(1), builder.dice.fork(3));
+        let (rng, pattern_rng) = (builder.rng.fork(1), builder.rng.fork(3));
         let mut generator = RequestGenerator {
             rng,
             pattern_rng,

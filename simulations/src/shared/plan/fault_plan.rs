@@ -1,22 +1,16 @@
 //! Fault plans: what an exploration does to a cluster whose clients are the user's own.
 //!
-//! [`Fault`] and [`Plan`] are released and exhaustive, so the newer faults have types of their own,
-//! to which those convert.
+//! A [`Plan`] has only the faults that both worlds can inject, and converts to a [`FaultPlan`].
 
 use serde::{Deserialize, Serialize};
 
 use super::{Event, Fault, Plan, Settings, Step};
 use crate::shared::generator::FaultType;
 
-/// The latest version of the JSON format. Version 2 has added the steps after
-/// [`Disruption::FillDisk`], version 3 the faults at calls, and version 4
+/// The version of the JSON format. Each earlier one is a subset of it: version 2 has added the steps
+/// after [`Disruption::FillDisk`], version 3 the faults at calls, and version 4
 /// [`Disruption::FailedCalls`].
 const VERSION: u32 = 4;
-
-const VERSION_WITHOUT_FAILED_CALLS: u32 = 3;
-
-/// Plans without faults at calls have this version, so that earlier releases read them.
-const VERSION_WITHOUT_CALL_FAULTS: u32 = 2;
 
 /// The seed and the faults of one run of an [`Exploration`](crate::Exploration).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -148,7 +142,7 @@ impl From<&Plan> for FaultPlan {
             )
         });
         Self {
-            version: VERSION_WITHOUT_CALL_FAULTS,
+            version: VERSION,
             seed: plan.seed,
             storm_ms: plan.storm_ms,
             steps: steps.collect(),
@@ -167,9 +161,10 @@ impl FaultPlan {
             serde_json::from_str(json.trim_start_matches('\u{feff}')).map_err(invalid)?;
         let plan = match value.get("version") {
             None => Self::from(&serde_json::from_value::<Plan>(value).map_err(invalid)?),
-            Some(version) if (1..=VERSION).any(|it| *version == it) => {
-                serde_json::from_value(value).map_err(invalid)?
-            }
+            Some(version) if (1..=VERSION).any(|it| *version == it) => Self {
+                version: VERSION,
+                ..serde_json::from_value(value).map_err(invalid)?
+            },
             Some(version) => {
                 return Err(format!(
                     "the plan has version {version}, but this release reads only 1 to {VERSION}; upgrade headcount-simulations"
@@ -183,21 +178,7 @@ impl FaultPlan {
 
     /// Formats the plan for [`from_json`](Self::from_json).
     pub fn to_json(&self) -> String {
-        let mut plan = self.clone();
-        plan.update_version();
-        serde_json::to_string_pretty(&plan).expect("numbers and names always serialize") + "\n"
-    }
-
-    /// Sets the version that its steps need.
-    pub(crate) fn update_version(&mut self) {
-        let call_faults = || self.steps.iter().filter_map(|(_, it)| it.call_fault());
-        self.version = if call_faults().any(|it| it == FaultType::FailedCalls) {
-            VERSION
-        } else if call_faults().next().is_some() {
-            VERSION_WITHOUT_FAILED_CALLS
-        } else {
-            self.version.min(VERSION_WITHOUT_CALL_FAULTS)
-        };
+        serde_json::to_string_pretty(self).expect("numbers and names always serialize") + "\n"
     }
 
     fn check(&self) -> Result<(), String> {
@@ -274,6 +255,18 @@ mod tests {
         });
         assert!(faults.eq(plan.faults()) && converted.steps.len() < plan.faults().count());
         assert_eq!(FaultPlan::from_json(&converted.to_json()), Ok(converted));
+    }
+
+    #[test]
+    fn a_plan_of_any_version_is_written_with_the_latest() {
+        for version in 1..=VERSION {
+            let json = format!(
+                r#"{{"version": {version}, "seed": 1, "storm_ms": 9, "steps": [[5, "scale_out"]]}}"#
+            );
+            let plan = FaultPlan::from_json(&json).unwrap();
+            assert_eq!(plan.steps, [(5, Disruption::ScaleOut)]);
+            assert!(plan.to_json().contains(r#""version": 4"#));
+        }
     }
 
     #[test]

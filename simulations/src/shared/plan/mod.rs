@@ -20,10 +20,6 @@ pub use fault_plan::{Disruption, FaultPlan};
 pub use request::{ClientRequest, FIRST_REDIS_CLIENT, HandleKind};
 pub use settings::{HomeRequires, Settings};
 
-// Names used by releases up to 0.1.2.
-#[doc(hidden)]
-pub use self::{ClientRequest as Ask, HandleKind as Via};
-
 /// The nodes of a run, and everything that happens to them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -88,5 +84,23 @@ impl Plan {
             Event::Fault(fault) => Some((step.at_ms, fault)),
             Event::Ask { .. } => None,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_saved_plan_may_call_atomic_commands_homed() {
+        let saved = r#"{"scenario": "storm", "seed": 1, "nodes": 3, "storm_ms": 9, "calm_ms": 9,
+            "settings": {"max_homed_calls": 2},
+            "steps": [{"at_ms": 5, "ask": {"client": 0, "node": 0,
+                "ask": {"command": {"via": "homed", "words": "INCR n"}}}}]}"#;
+        let plan: Plan = serde_json::from_str(saved).unwrap();
+        assert_eq!(plan.settings.max_atomic_calls, 2);
+        let current = saved.replace("homed", "atomic");
+        assert_eq!(plan, serde_json::from_str(&current).unwrap());
+        assert!(FaultPlan::from_json(saved).is_ok());
     }
 }

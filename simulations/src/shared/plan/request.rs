@@ -94,24 +94,15 @@ pub enum HandleKind {
     Node,
     /// Entries are owned by the client's session.
     Session,
-    /// The former name of [`Atomic`](Self::Atomic).
-    #[doc(hidden)]
-    Homed,
+    /// Increments are atomic, and run on the key's home node.
+    #[serde(alias = "homed")] // in saved plans
+    Atomic,
     /// The call returns when one other node has the write.
     Peer,
     /// The call returns when more than half of the nodes have the write.
     Majority,
     /// The call returns when every node that is Up has the write.
     All,
-}
-
-impl HandleKind {
-    /// Increments are atomic, and run on the key's home node.
-    ///
-    /// Use it like a variant. To match a reference, write `&` before it.
-    #[doc(alias = "Homed")]
-    #[allow(non_upper_case_globals)] // used as a variant
-    pub const Atomic: Self = Self::Homed;
 }
 
 impl fmt::Display for ClientRequest {
@@ -121,10 +112,6 @@ impl fmt::Display for ClientRequest {
                 via: HandleKind::Shared,
                 words,
             } => f.write_str(words),
-            Self::Command {
-                via: HandleKind::Atomic,
-                words,
-            } => write!(f, "{words} (Atomic)"),
             Self::Command { via, words } => write!(f, "{words} ({via:?})"),
             Self::CompareAndSet {
                 key,

@@ -25,9 +25,9 @@ pub struct Settings {
     pub max_memory_bytes: usize,
     /// The maximum number of subscriptions on one node.
     pub max_subscriptions: usize,
-    /// The former name of [`max_atomic_calls`](Self::max_atomic_calls).
-    #[doc(hidden)]
-    pub max_homed_calls: usize,
+    /// The maximum number of pending atomic commands on one node.
+    #[serde(alias = "max_homed_calls")] // in saved plans
+    pub max_atomic_calls: usize,
     /// The maximum number of blocked pops on one node.
     pub max_blocked_pops: usize,
     /// The normal range of latency between two machines, in milliseconds.
@@ -51,12 +51,12 @@ impl Default for Settings {
             gossip_ms: config.gossip_interval.as_millis() as u64,
             home_requires: HomeRequires::Any,
             oplog_bytes: config.limits.oplog_bytes,
-            // It also limits watchers, and released plans were generated with this value.
+            // It also limits watchers, and another value would change the run of every seed.
             subscriber_queue: config.limits.watcher_queue,
             peer_queue_bytes: config.limits.peer_queue_bytes,
             max_memory_bytes: config.limits.max_memory_bytes,
             max_subscriptions: config.limits.max_subscriptions,
-            max_homed_calls: config.limits.max_atomic_calls(),
+            max_atomic_calls: config.limits.max_atomic_calls(),
             max_blocked_pops: config.limits.max_blocked_pops,
             latency_ms: (1, 10),
         }
@@ -64,17 +64,6 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// The maximum number of pending atomic commands on one node.
-    #[doc(alias = "max_homed_calls")]
-    pub fn max_atomic_calls(&self) -> usize {
-        self.max_homed_calls
-    }
-
-    /// Sets [`max_atomic_calls`](Self::max_atomic_calls).
-    pub fn set_max_atomic_calls(&mut self, calls: usize) {
-        self.max_homed_calls = calls;
-    }
-
     /// Returns a node configuration with these settings.
     pub fn config(&self) -> Config {
         let mut config = Config::default();
@@ -90,7 +79,7 @@ impl Settings {
         config.limits.peer_queue_bytes = self.peer_queue_bytes;
         config.limits.max_memory_bytes = self.max_memory_bytes;
         config.limits.max_subscriptions = self.max_subscriptions;
-        config.limits.set_max_atomic_calls(self.max_atomic_calls());
+        config.limits.set_max_atomic_calls(self.max_atomic_calls);
         config.limits.max_blocked_pops = self.max_blocked_pops;
         config
     }

@@ -129,10 +129,9 @@ impl Simulation {
             self = self.node(async |_| Ok(()));
         }
         let has_disks = self.config.data_dir.is_some();
-        let types = FaultType::ALL
+        let types = FaultType::DEFAULTS
             .iter()
-            .filter(|it| has_disks || !it.needs_disks())
-            .filter(|it| **it != FaultType::FullDisks);
+            .filter(|it| has_disks || !it.needs_disks());
         let mut types: Vec<FaultType> = types.copied().collect();
         if self.player_networks == Some(true) && !self.clients.is_empty() {
             types.extend(FaultType::CLIENT_FAULTS);

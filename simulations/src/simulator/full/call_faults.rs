@@ -32,7 +32,7 @@ pub(crate) struct CallFaults(BTreeMap<(usize, CallFault), Vec<Window>>);
 
 struct Window {
     until: Duration,
-    dice: SeededRng,
+    rng: SeededRng,
 }
 
 impl World {
@@ -52,7 +52,7 @@ impl World {
         self.record_action_of(machine, &format!("has {what} for {duration:?}"));
         let window = Window {
             until: self.now().saturating_add(duration),
-            dice: SeededRng::new(seed),
+            rng: SeededRng::new(seed),
         };
         let faults = &mut self.context.call_faults.borrow_mut().0;
         faults.entry((machine, fault)).or_default().push(window);
@@ -61,11 +61,11 @@ impl World {
 
 impl CallFaults {
     pub(super) fn draw_delay(&mut self, machine: usize, now: Duration) -> Delay {
-        let Some(dice) = self.dice(machine, CallFault::Delays, now) else {
+        let Some(rng) = self.rng(machine, CallFault::Delays, now) else {
             return Delay::None;
         };
-        match dice.below(8) {
-            0 => Delay::Sleep(Duration::from_millis(dice.between(1, MAX_WAIT_MS))),
+        match rng.below(8) {
+            0 => Delay::Sleep(Duration::from_millis(rng.between(1, MAX_WAIT_MS))),
             1 => Delay::Yields(2),
             2 | 3 => Delay::Yields(1),
             _ => Delay::None,
@@ -73,22 +73,22 @@ impl CallFaults {
     }
 
     pub(super) fn draw_timeout(&mut self, machine: usize, now: Duration) -> Option<Duration> {
-        let dice = self.dice(machine, CallFault::Timeouts, now)?;
-        (dice.below(WAITS_PER_TIMEOUT) == 0)
-            .then(|| Duration::from_millis(dice.between(0, MAX_WAIT_MS)))
+        let rng = self.rng(machine, CallFault::Timeouts, now)?;
+        (rng.below(WAITS_PER_TIMEOUT) == 0)
+            .then(|| Duration::from_millis(rng.between(0, MAX_WAIT_MS)))
     }
 
     pub(super) fn draw_failure(&mut self, machine: usize, now: Duration) -> Option<FailedCall> {
-        let dice = self.dice(machine, CallFault::Failures, now)?;
+        let rng = self.rng(machine, CallFault::Failures, now)?;
         Some(FailedCall {
-            wait: Duration::from_millis(dice.spread(1, MAX_FAILURE_WAIT_MS)),
-            is_executed: dice.percent(25),
+            wait: Duration::from_millis(rng.spread(1, MAX_FAILURE_WAIT_MS)),
+            is_executed: rng.percent(25),
         })
     }
 
-    fn dice(&mut self, machine: usize, fault: CallFault, now: Duration) -> Option<&mut SeededRng> {
+    fn rng(&mut self, machine: usize, fault: CallFault, now: Duration) -> Option<&mut SeededRng> {
         let windows = self.0.get_mut(&(machine, fault))?;
         windows.retain(|it| now < it.until);
-        Some(&mut windows.last_mut()?.dice)
+        Some(&mut windows.last_mut()?.rng)
     }
 }

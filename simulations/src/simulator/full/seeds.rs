@@ -10,10 +10,6 @@
 use std::env::VarError;
 use std::ops::Range;
 
-// Names used by releases up to 0.1.2.
-#[doc(hidden)]
-pub use self::from_env as asked_for;
-
 /// The environment variable that overrides the seeds: `HEADCOUNT_SIMULATION_SEEDS=1..1000` for a
 /// range, or `HEADCOUNT_SIMULATION_SEEDS=7` for one. It is unrelated to `HEADCOUNT_SEEDS`, which
 /// lists a node's seed nodes.

@@ -85,7 +85,7 @@ impl Stage for World {
         }
     }
 
-    fn look(&self, node: usize) -> Option<NodeProbe> {
+    fn probe(&self, node: usize) -> Option<NodeProbe> {
         let paused = self.fabric.is_paused(node);
         let node = self.machines[node].node()?;
         let me = node.me();
@@ -119,7 +119,7 @@ impl Stage for World {
         self.fabric.fault_counts()
     }
 
-    fn carried(&self) -> Traffic {
+    fn traffic(&self) -> Traffic {
         self.fabric.traffic()
     }
 

@@ -351,7 +351,7 @@ impl ScriptParser<'_> {
             ));
         }
         self.check_node_numbers(&fault)?;
-        let plan = json!({"version": 3, "seed": 0, "storm_ms": 1, "steps": [[0, fault]]});
+        let plan = json!({"version": 4, "seed": 0, "storm_ms": 1, "steps": [[0, fault]]});
         let mut plan = FaultPlan::from_json(&plan.to_string())
             .map_err(|error| error.replace("the plan is", "the fault is"))?;
         Ok(plan.steps.remove(0).1)

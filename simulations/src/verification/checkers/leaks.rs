@@ -174,7 +174,7 @@ fn check_invisible_keys(history: &History, last: &Sample, verdict: &mut Verdict)
 fn is_refused_when_calm(history: &History) -> bool {
     use headcount::Error;
     use headcount::presence::TryAgain::{NoMajority, NoVoters, NotCaughtUp};
-    let mut answers = history.asked.iter().filter_map(|it| it.answer.as_ref());
+    let mut answers = history.requests.iter().filter_map(|it| it.answer.as_ref());
     answers.any(|(at, answer)| {
         *at >= history.calm_at
             && matches!(
@@ -333,7 +333,7 @@ fn pops_in_doubt(history: &History, observed: &NodeSample) -> usize {
                 .process
                 .is_some_and(|process| history.lineage(process).contains(&observed.origin))
     };
-    history.asked.iter().filter(is_in_doubt).count()
+    history.requests.iter().filter(is_in_doubt).count()
 }
 
 /// The number of watches on a node. Each lasts as long as its process, and the followers of a
@@ -341,11 +341,11 @@ fn pops_in_doubt(history: &History, observed: &NodeSample) -> usize {
 fn watch_count(history: &History, observed: &NodeSample) -> usize {
     let is_on_node = |copy: &&WatchedCopy| history.lineage(copy.process).contains(&observed.origin);
     let is_plain_key = |key: &&String| {
-        let mut requests = history.asked.iter();
+        let mut requests = history.requests.iter();
         requests
             .any(|it| matches!(&it.ask, ClientRequest::Watch { key: watched } if watched == *key))
     };
-    let keys = history.copied.iter().filter(is_on_node).map(|it| &it.key);
+    let keys = history.copies.iter().filter(is_on_node).map(|it| &it.key);
     let (plain, topics): (Vec<_>, Vec<_>) = keys.partition(is_plain_key);
     plain.len() + BTreeSet::from_iter(topics).len()
 }

@@ -42,7 +42,7 @@ pub(super) fn check(history: &History) -> Verdict {
     let settings = &history.plan.settings;
     check_pending(
         history,
-        ("atomic commands", settings.max_atomic_calls()),
+        ("atomic commands", settings.max_atomic_calls),
         is_atomic,
         &mut verdict,
     );
@@ -90,7 +90,7 @@ fn check_oplog_size(history: &History, verdict: &mut Verdict) {
 
 /// How far one command can exceed the memory limit, which is checked before the command runs.
 fn max_command_bytes(history: &History) -> usize {
-    let sizes = history.asked.iter().map(|request| match &request.ask {
+    let sizes = history.requests.iter().map(|request| match &request.ask {
         ClientRequest::Command { words: sizes, .. } => (sizes.len(), sizes.split(' ').count()),
         ClientRequest::CompareAndSet { key, new, .. } => {
             (key.len() + new.as_ref().map_or(0, String::len), 2)
@@ -224,7 +224,7 @@ fn check_pending(
 ) {
     let mut open: BTreeMap<Origin, Vec<&RequestRecord>> = BTreeMap::new();
     let mut selected: Vec<&RequestRecord> = history
-        .asked
+        .requests
         .iter()
         .filter(|request| is_selected(&request.ask))
         .collect();
@@ -262,7 +262,7 @@ fn pending_until(request: &RequestRecord) -> u64 {
 fn check_memory_rejections(history: &History, verdict: &mut Verdict) {
     let cap = history.plan.settings.max_memory_bytes;
     for request in history
-        .asked
+        .requests
         .iter()
         .filter(|request| request.memory_bytes > cap && may_add(&request.ask))
     {
@@ -305,7 +305,7 @@ fn check_backlogs(history: &History, verdict: &mut Verdict) {
     let cap = history.plan.settings.subscriber_queue.max(1);
     let mut found: BTreeMap<(u32, &str, u32, u64), (u64, usize)> = BTreeMap::new();
     for received in history
-        .heard
+        .events
         .iter()
         .filter(|received| matches!(received.event, Event::Message { .. }))
     {

@@ -36,7 +36,11 @@ pub(super) fn check(history: &History) -> Verdict {
     // Start at the probes: time advances in ticks, so the plan's last request may run just after
     // faults stop.
     let begin = history.plan.final_requests_at();
-    for request in history.asked.iter().filter(|request| request.at >= begin) {
+    for request in history
+        .requests
+        .iter()
+        .filter(|request| request.at >= begin)
+    {
         let timeout_ms = match request.ask {
             ClientRequest::Command {
                 via: HandleKind::Peer | HandleKind::Majority | HandleKind::All,

@@ -21,17 +21,12 @@ mod verdict;
 
 use crate::verification::history::History;
 
-pub(crate) use self::replication::catching_up::{catch_up_limit_ms, check as check_catching_up};
+pub(crate) use self::replication::catching_up::catch_up_limit_ms;
 pub(crate) use self::replication::convergence::time_to_judge_ms;
 pub(crate) use self::replication::staleness::MARKER_PREFIX;
 pub use verdict::{Verdict, Violation};
 
-// Names used by releases up to 0.1.2.
-#[doc(hidden)]
-pub use self::Violation as Breach;
-
-/// Runs the checkers that need only a history, in the order of the guarantees. A
-/// [trial](crate::verification::trial::Trial) also checks the bytes that each machine received.
+/// Runs all checkers, in the order of the guarantees.
 pub fn check(history: &History) -> Vec<Verdict> {
     vec![
         replication::convergence::check(history),
@@ -57,5 +52,6 @@ pub fn check(history: &History) -> Vec<Verdict> {
         membership::crash_detection::check(history),
         replication::thin_join::check(history),
         messages::reloads::check(history),
+        replication::catching_up::check(history),
     ]
 }

@@ -194,7 +194,7 @@ impl History {
             }
         );
         let later = uses_session.then(|| {
-            self.asked
+            self.requests
                 .iter()
                 .skip_while(|request| !std::ptr::eq(*request, by))
         });

@@ -108,7 +108,7 @@ impl Stage for CoreWorld {
         }
     }
 
-    fn look(&self, node: usize) -> Option<NodeProbe> {
+    fn probe(&self, node: usize) -> Option<NodeProbe> {
         let machine = self.machines.get(node)?;
         let process = machine.process.as_ref()?;
         let presence = process.presence()?;
@@ -153,7 +153,7 @@ impl Stage for CoreWorld {
         self.net.fault_counts.clone()
     }
 
-    fn carried(&self) -> Traffic {
+    fn traffic(&self) -> Traffic {
         self.net.traffic
     }
 

@@ -175,7 +175,7 @@ impl Client {
     pub(super) fn disconnect(&mut self, stage: &mut dyn Stage) {
         self.cancel_pending();
         let Some(probe) = stage
-            .look(self.node)
+            .probe(self.node)
             .filter(|probe| self.is_attached_to(self.node, probe))
         else {
             return;

@@ -30,8 +30,8 @@ use self::sampling::PlanKeys;
 use crate::shared::plan::{ClientRequest, Event, Fault, FaultKind, Plan};
 use crate::shared::stage::{NodeProbe, Stage};
 use crate::verification::history::{
-    Deliveries, FINAL_SAMPLE_LEAD_MS, History, NodeSample, Process, ProcessEnd, ReadyRecord,
-    RequestRecord, Sample,
+    FINAL_SAMPLE_LEAD_MS, History, NodeSample, Process, ProcessEnd, ReadyRecord, RequestRecord,
+    Sample,
 };
 
 /// The sampling interval during the fault phase.
@@ -39,11 +39,6 @@ const SAMPLE_INTERVAL_MS: u64 = 1_000;
 
 /// Runs a plan to the end of its quiescent phase, and returns the history.
 pub fn play(plan: &Plan, stage: &mut dyn Stage) -> History {
-    play_metered(plan, stage).0
-}
-
-/// Like [`play`], and also returns what the network delivered to each machine.
-pub(crate) fn play_metered(plan: &Plan, stage: &mut dyn Stage) -> (History, Deliveries) {
     let mut runner = Runner::new(plan, stage);
     for step in &plan.steps {
         runner.advance_to(step.at_ms);
@@ -58,8 +53,7 @@ pub(crate) fn play_metered(plan: &Plan, stage: &mut dyn Stage) -> (History, Deli
     }
     runner.advance_to(plan.storm_ms);
     runner.quiesce();
-    let deliveries = std::mem::take(&mut runner.deliveries);
-    (runner.finish(), deliveries)
+    runner.finish()
 }
 
 struct Runner<'a> {
@@ -71,7 +65,6 @@ struct Runner<'a> {
     running: Vec<Option<Running>>,
     processes: Vec<Process>,
     samples: Vec<Sample>,
-    deliveries: Deliveries,
     next_sample_at: u64,
     sample_interval: u64,
 }
@@ -93,7 +86,6 @@ impl<'a> Runner<'a> {
             running: (0..plan.nodes).map(|_| None).collect(),
             processes: Vec::new(),
             samples: Vec::new(),
-            deliveries: Vec::new(),
             next_sample_at: 0,
             sample_interval: SAMPLE_INTERVAL_MS,
         }
@@ -126,7 +118,7 @@ impl<'a> Runner<'a> {
     }
 
     fn send(&mut self, id: u32, node: usize, request: &ClientRequest) {
-        let Some(probe) = self.stage.look(node) else {
+        let Some(probe) = self.stage.probe(node) else {
             let at = self.stage.now_ms();
             self.recorder
                 .borrow_mut()
@@ -230,7 +222,7 @@ impl<'a> Runner<'a> {
         let nodes = (0..self.plan.nodes)
             .map(|node| {
                 self.stage
-                    .look(node)
+                    .probe(node)
                     .map(|probe| sample_node(&probe, &self.keys, before(node)))
             })
             .collect();
@@ -240,13 +232,14 @@ impl<'a> Runner<'a> {
             .get(&FaultKind::BreakSnapshot)
             .copied()
             .unwrap_or_default();
-        let (at, carried) = (self.stage.now_ms(), self.stage.carried());
+        let (at, traffic) = (self.stage.now_ms(), self.stage.traffic());
         let received = (0..self.plan.nodes).map(|node| self.stage.received(node));
-        self.deliveries.push(received.collect());
+        let received = received.collect();
         self.samples.push(Sample {
             at,
             nodes,
-            carried,
+            traffic,
+            received,
             broken_snapshots,
         });
     }
@@ -277,7 +270,7 @@ impl<'a> Runner<'a> {
             }
         }
         if has_changed {
-            let probes = (0..self.plan.nodes).filter_map(|node| self.stage.look(node));
+            let probes = (0..self.plan.nodes).filter_map(|node| self.stage.probe(node));
             self.recorder.borrow_mut().running = probes
                 .map(|probe| Arc::clone(probe.presence.shared()))
                 .collect();
@@ -300,7 +293,7 @@ impl<'a> Runner<'a> {
 
     /// Records a process's version vector at the moment when it becomes ready.
     fn record_when_ready(&mut self, node: usize) {
-        let Some(probe) = self.stage.look(node) else {
+        let Some(probe) = self.stage.probe(node) else {
             return;
         };
         let (shared, clock, recorder) = (
@@ -327,15 +320,15 @@ impl<'a> Runner<'a> {
         let recorder = self.recorder.take();
         History {
             plan: self.plan.clone(),
-            asked: recorder.requests,
-            heard: recorder.received,
-            copied: recorder.copies,
+            requests: recorder.requests,
+            events: recorder.received,
+            copies: recorder.copies,
             processes: self.processes,
-            readied: recorder.ready,
+            ready_records: recorder.ready,
             samples: self.samples,
             calm_at: self.plan.storm_ms,
             occurred: self.stage.occurred(),
-            carried: self.stage.carried(),
+            traffic: self.stage.traffic(),
             trace_hash: self.stage.trace_hash(),
         }
     }

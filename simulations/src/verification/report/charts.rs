@@ -85,17 +85,17 @@ pub(super) fn traffic(history: &History) -> String {
     let lines = [
         Series {
             name: "links, bytes per second".to_owned(),
-            points: rate(|sample| sample.carried.frame_bytes),
+            points: rate(|sample| sample.traffic.frame_bytes),
         },
         Series {
             name: "gossip, bytes per second".to_owned(),
-            points: rate(|sample| sample.carried.datagram_bytes),
+            points: rate(|sample| sample.traffic.datagram_bytes),
         },
     ];
-    let carried = &history.carried;
+    let traffic = &history.traffic;
     let sum = format!(
         "<p class=\"legend\">In total: {} frames ({} bytes) and {} datagrams ({} bytes).</p>",
-        carried.frames, carried.frame_bytes, carried.datagrams, carried.datagram_bytes
+        traffic.frames, traffic.frame_bytes, traffic.datagrams, traffic.datagram_bytes
     );
     plot("bytes between nodes", &lines) + &sum
 }

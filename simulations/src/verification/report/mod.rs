@@ -17,13 +17,6 @@ use crate::verification::trial::Trial;
 
 pub use crate::shared::html::chart::format_time;
 
-// Names used by releases up to 0.1.2.
-#[doc(hidden)]
-pub use self::{
-    describe_reply as answer_words, describe_step as step_words, format_time as clock,
-    truncate as shortened,
-};
-
 /// How many milliseconds of events are listed before and after a violation.
 const CONTEXT_MS: (u64, u64) = (15_000, 3_000);
 /// The maximum number of lines in a list.
@@ -124,7 +117,7 @@ fn add_violation_context(page: &mut Page, trial: &Trial) {
         lines.push((step.at_ms, describe_step(&step.event)));
     }
     if let Some(history) = &trial.history {
-        for request in &history.asked {
+        for request in &history.requests {
             let (at, text) = describe_reply(request);
             if (from..=until).contains(&at) {
                 lines.push((
@@ -137,7 +130,7 @@ fn add_violation_context(page: &mut Page, trial: &Trial) {
             }
         }
         for received in history
-            .heard
+            .events
             .iter()
             .filter(|received| (from..=until).contains(&received.at))
         {
@@ -295,7 +288,7 @@ mod tests {
             keys: Keys::default(),
             topics: Vec::new(),
         };
-        let carried = |bytes| Traffic {
+        let traffic = |bytes| Traffic {
             frames: 1,
             frame_bytes: bytes,
             ..Traffic::default()
@@ -304,7 +297,8 @@ mod tests {
         let sample = |(at, one, other)| Sample {
             at,
             nodes: vec![Some(seen(0, one)), Some(seen(1, other)), None],
-            carried: carried(at),
+            traffic: traffic(at),
+            received: Vec::new(),
             broken_snapshots: 0,
         };
         let processes = (0..2).map(|node| Process {
@@ -315,11 +309,11 @@ mod tests {
         });
         History {
             plan,
-            asked: Vec::new(),
-            heard: Vec::new(),
-            copied: Vec::new(),
+            requests: Vec::new(),
+            events: Vec::new(),
+            copies: Vec::new(),
             processes: processes.collect(),
-            readied: Vec::new(),
+            ready_records: Vec::new(),
             samples: samples.map(sample).to_vec(),
             calm_at: 60_000,
             occurred: [
@@ -328,7 +322,7 @@ mod tests {
                 (FaultKind::Mend, 100),
             ]
             .into(),
-            carried: carried(2_000),
+            traffic: traffic(2_000),
             trace_hash: 1,
         }
     }

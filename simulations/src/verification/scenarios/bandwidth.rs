@@ -49,9 +49,9 @@ const FIRST_LOCKER: u32 = 30_000;
 fn generate_outage(builder: &mut PlanBuilder) {
     let load = Load::random(builder, 70);
     // Long enough to close the links, so that nothing arrives by retransmission.
-    let outage_ms = builder.dice.between(6_000, 9_000);
-    let backlog_ms = if builder.dice.percent(50) {
-        let log_ms = builder.dice.between(500, 1_500);
+    let outage_ms = builder.rng.between(6_000, 9_000);
+    let backlog_ms = if builder.rng.percent(50) {
+        let log_ms = builder.rng.between(500, 1_500);
         builder.settings.oplog_bytes = load.bytes_in(log_ms) as usize;
         load.data_ms
     } else {
@@ -68,13 +68,13 @@ fn generate_join(builder: &mut PlanBuilder) {
     let node = builder.nodes - 1;
     // Every node of a plan starts at once. If this one ends before the others learn of it, it later
     // needs a snapshot. Otherwise they may keep their logs for it.
-    let (ends_at, backlog_ms) = builder.dice.one(&[
+    let (ends_at, backlog_ms) = builder.rng.one(&[
         (0, load.data_ms),
         (WRITES_FROM_MS - 500, FILLED_AT_MS - WRITES_FROM_MS),
     ]);
     builder.restart(ends_at, FILLED_AT_MS, node);
     // Loading takes several seconds, so the node is far behind once it has finished.
-    let players = load.bandwidth * builder.dice.between(3, 6) / PLAYER_BYTES;
+    let players = load.bandwidth * builder.rng.between(3, 6) / PLAYER_BYTES;
     let value = "x".repeat(PLAYER_BYTES as usize);
     for player in 0..players {
         let at = WRITES_FROM_MS + player * 2_000 / players;
@@ -112,9 +112,9 @@ impl Load {
     fn random(builder: &mut PlanBuilder, max_percent: u64) -> Self {
         Self {
             bandwidth: builder.bandwidth(),
-            percent: builder.dice.between(30, max_percent),
-            writers: 1 + builder.dice.index(builder.nodes.clamp(3, 5) - 2),
-            data_ms: builder.dice.between(5_000, 10_000),
+            percent: builder.rng.between(30, max_percent),
+            writers: 1 + builder.rng.index(builder.nodes.clamp(3, 5) - 2),
+            data_ms: builder.rng.between(5_000, 10_000),
         }
     }
 

@@ -50,9 +50,9 @@ impl Scenario {
     }
 }
 
-/// The scenarios of release 0.1.2, `storm` first. The length is part of the type, so later ones are
-/// only in [`all`].
-pub const ALL: [Scenario; 24] = [
+/// All scenarios, without their `+knobs` variants. Their order decides what [`of_seed`] returns, so
+/// add a new one at the end.
+pub const ALL: &[Scenario] = &[
     storm::SCENARIO,
     network::split_brain::SCENARIO,
     network::flapping_link::SCENARIO,
@@ -77,10 +77,6 @@ pub const ALL: [Scenario; 24] = [
     restarts::first_read::SCENARIO,
     restarts::parting::SCENARIO,
     atomic::popped_twice::SCENARIO,
-];
-
-/// The scenarios that were added after release 0.1.2, `wide-storm` first.
-const ADDED: &[Scenario] = &[
     wide_storm::SCENARIO,
     atomic::guarded_data::SCENARIO,
     restarts::full_shutdown::SCENARIO,
@@ -96,25 +92,23 @@ const ADDED: &[Scenario] = &[
     bandwidth::JOIN,
 ];
 
+/// The position of `wide-storm` in [`ALL`].
+const WIDE_STORM: usize = 24;
+
 pub(crate) const FULL_SHUTDOWN: &str = restarts::full_shutdown::SCENARIO.name;
 
-/// The `+knobs` variant of each scenario, in the order of [`all`].
+/// The `+knobs` variant of each scenario, in the order of [`ALL`].
 static VARIANTS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
     let variant = |base: &Scenario| Scenario {
         name: format!("{}{KNOBS_SUFFIX}", base.name).leak(),
         ..*base
     };
-    all().map(variant).collect()
+    ALL.iter().map(variant).collect()
 });
-
-/// All scenarios, without their `+knobs` variants.
-pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    ALL.iter().chain(ADDED)
-}
 
 /// Finds a scenario by name.
 pub fn by_name(name: &str) -> Option<&'static Scenario> {
-    all()
+    ALL.iter()
         .chain(VARIANTS.iter())
         .find(|scenario| scenario.name == name)
 }
@@ -124,9 +118,9 @@ pub fn by_name(name: &str) -> Option<&'static Scenario> {
 pub fn of_seed(seed: u64) -> &'static Scenario {
     let index = match seed % 8 {
         0 | 4 => 0,
-        2 => ALL.len(),
-        6 => ALL.len() + 1 + (seed / 8) as usize % (ADDED.len() - 1),
-        _ => 1 + (seed / 2) as usize % (ALL.len() - 1),
+        2 => WIDE_STORM,
+        6 => WIDE_STORM + 1 + (seed / 8) as usize % (ALL.len() - WIDE_STORM - 1),
+        _ => 1 + (seed / 2) as usize % (WIDE_STORM - 1),
     };
     &VARIANTS[index]
 }
@@ -143,7 +137,7 @@ mod tests {
 
     #[test]
     fn every_scenario_generates_valid_plans() {
-        for scenario in all() {
+        for scenario in ALL {
             for (seeds, storm) in [
                 (20, DURATION),
                 (100, Duration::from_secs(1)),
@@ -166,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_plan_is_determined_by_its_seed() {
-        for scenario in all() {
+        for scenario in ALL {
             let plan = |seed| scenario.plan(seed, scenario.nodes, DURATION);
             assert_eq!(plan(1), plan(1), "{}", scenario.name);
             assert_ne!(plan(1).steps, plan(2).steps, "{}", scenario.name);
@@ -175,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_variant_with_knobs_has_the_steps_and_settings_of_its_scenario() {
-        for scenario in all() {
+        for scenario in ALL {
             let variant = by_name(&format!("{}+knobs", scenario.name))
                 .unwrap()
                 .plan(1, 3, DURATION);
@@ -195,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_client_stays_with_its_node() {
-        for scenario in all() {
+        for scenario in ALL {
             let mut homes = std::collections::BTreeMap::new();
             for step in scenario.plan(3, scenario.nodes, DURATION).steps {
                 if let Event::Ask { client, node, .. } = step.event {
@@ -212,10 +206,16 @@ mod tests {
 
     #[test]
     fn a_swarm_runs_every_scenario() {
-        let names: BTreeSet<&str> = (0..8 * ADDED.len() as u64)
+        let names: BTreeSet<&str> = (0..8 * (ALL.len() - WIDE_STORM) as u64)
             .map(|seed| base_name(of_seed(seed).name))
             .collect();
-        assert_eq!(names, all().map(|scenario| scenario.name).collect());
+        assert_eq!(names, ALL.iter().map(|scenario| scenario.name).collect());
+    }
+
+    #[test]
+    fn three_of_eight_seeds_are_storms() {
+        let names = [0, 2, 4].map(|seed| base_name(of_seed(seed).name));
+        assert_eq!(names, ["storm", "wide-storm", "storm"]);
     }
 
     #[test]
@@ -236,7 +236,7 @@ mod tests {
     #[test]
     #[ignore = "slow"]
     fn a_plan_survives_being_written_to_a_file() {
-        for scenario in all() {
+        for scenario in ALL {
             let plan = scenario.plan(5, scenario.nodes, DURATION);
             let text = serde_json::to_string(&plan).unwrap();
             assert_eq!(

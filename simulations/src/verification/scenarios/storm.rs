@@ -12,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 fn generate(builder: &mut PlanBuilder) {
-    let rng = &mut builder.dice;
+    let rng = &mut builder.rng;
     let settings = &mut builder.settings;
     settings.grace_ms = rng.spread(5_000, (builder.storm_ms / 3).clamp(8_000, 120_000));
     if rng.percent(30) {
@@ -35,7 +35,7 @@ fn generate(builder: &mut PlanBuilder) {
     let mut limit_rng = rng.fork(2);
     if limit_rng.percent(35) {
         settings.max_subscriptions = limit_rng.between(1, 3) as usize;
-        settings.set_max_atomic_calls(limit_rng.between(1, 2) as usize);
+        settings.max_atomic_calls = limit_rng.between(1, 2) as usize;
         settings.max_blocked_pops = limit_rng.between(1, 2) as usize;
     }
     let is_memory_limited = rng.percent(15);
@@ -62,8 +62,8 @@ fn fill_memory(builder: &mut PlanBuilder) {
     let value = "x".repeat(16 * 1024);
     let longest_gap_ms = (builder.storm_ms / 150).clamp(300, 2_000);
     for at in builder.moments(3_000, 200, longest_gap_ms) {
-        let (node, key) = (builder.dice.index(builder.nodes), builder.dice.below(3));
-        let args = match builder.dice.below(240) {
+        let (node, key) = (builder.rng.index(builder.nodes), builder.rng.below(3));
+        let args = match builder.rng.below(240) {
             0 => format!("DEL bulk:{key}"),
             field => format!("HSET bulk:{key} f{field} {value}"),
         };

@@ -17,19 +17,19 @@ pub(super) const SCENARIO: Scenario = Scenario {
 fn generate(builder: &mut PlanBuilder) {
     (storm::SCENARIO.generate)(builder);
     builder.add_handoffs(8_000);
-    if builder.dice.percent(70) {
+    if builder.rng.percent(70) {
         for at in builder.moments(3_000, 20_000, 120_000) {
             builder.make_links_unequal(at);
         }
     }
-    if builder.dice.percent(50) {
+    if builder.rng.percent(50) {
         for at in builder.moments(15_000, 40_000, 120_000) {
             builder.restart_with_wrong_clock(at, at + 30_000);
         }
     }
-    if builder.dice.percent(35) {
+    if builder.rng.percent(35) {
         let at = builder
-            .dice
+            .rng
             .between(builder.storm_ms / 6, builder.storm_ms / 2);
         builder.shut_down_all(at);
     }

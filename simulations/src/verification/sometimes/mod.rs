@@ -6,24 +6,24 @@
 //! fault never took effect or no snapshot was loaded.
 
 mod partitions;
-mod situations;
+mod starts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use headcount::membership::{MemberState, Origin};
+use headcount::presence::TryAgain;
 use headcount::{Error, Event, Reply};
 
 use self::partitions::Partition;
-pub use self::situations::Situation;
-use crate::shared::plan::{ClientRequest, FaultKind, HandleKind};
+use crate::shared::knobs;
+use crate::shared::plan::{ClientRequest, Fault, FaultKind, HandleKind};
 use crate::verification::history::{
     History, KeyContents, NodeSample, Process, ProcessEnd, ReceivedEvent, RequestRecord,
 };
 
 /// An event that is counted for coverage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(clippy::manual_non_exhaustive)] // the hidden variant is a former name
 pub enum Occurrence {
     /// A fault of this kind took effect.
     Fault(FaultKind),
@@ -49,9 +49,9 @@ pub enum Occurrence {
     SnapshotLoaded,
     /// A node that had timed out returned under a new incarnation.
     Reincarnated,
-    /// The former name of [`AtomicCallRetried`](Self::AtomicCallRetried).
-    #[doc(hidden)]
-    HomedCallRetried,
+    /// An atomic command took so long that it must have been retried or failed over to another home
+    /// node.
+    AtomicCallRetried,
     /// An atomic command was rejected with `TRYAGAIN`.
     TriedAgain,
     /// A `SET NX` failed because the key existed.
@@ -96,16 +96,16 @@ pub enum Occurrence {
     Tracked,
     /// A message was delivered through a pattern subscription.
     PatternHeard,
-}
-
-impl Occurrence {
-    /// An atomic command took so long that it must have been retried or failed over to another home
-    /// node.
-    ///
-    /// Use it like a variant. To match a reference, write `&` before it.
-    #[doc(alias = "HomedCallRetried")]
-    #[allow(non_upper_case_globals)] // used as a variant
-    pub const AtomicCallRetried: Self = Self::HomedCallRetried;
+    /// An internal limit was shrunk.
+    ShrunkLimit,
+    /// A process restarted on a machine whose clock was wrong.
+    WrongClockRestart,
+    /// All nodes had left gracefully at the same time.
+    FullShutdown,
+    /// Messages passed while a link was always slower than the usual latency.
+    UnequalLinks,
+    /// An atomic command was refused because restarted nodes did not vote yet.
+    NotCaughtUp,
 }
 
 /// The events that every swarm must cover, in addition to all kinds of fault.
@@ -145,8 +145,17 @@ const REQUIRED_EVENTS: [Occurrence; 33] = [
     Occurrence::PatternHeard,
 ];
 
-/// All events that a swarm must cover.
-pub fn all() -> BTreeSet<Occurrence> {
+/// The events that only a swarm of all scenarios must cover, because `storm` alone generates none.
+pub const OF_OTHER_SCENARIOS: [Occurrence; 5] = [
+    Occurrence::ShrunkLimit,
+    Occurrence::WrongClockRestart,
+    Occurrence::FullShutdown,
+    Occurrence::UnequalLinks,
+    Occurrence::NotCaughtUp,
+];
+
+/// The events that every swarm must cover.
+pub fn required() -> BTreeSet<Occurrence> {
     FaultKind::ALL
         .into_iter()
         .map(Occurrence::Fault)
@@ -204,7 +213,7 @@ pub fn in_history(history: &History) -> BTreeMap<Occurrence, u64> {
         .filter(|process| matches!(process.until, Some((_, ProcessEnd::Reincarnated))));
     record(Occurrence::Reincarnated, reincarnated.count() as u64);
     let gaps = history
-        .heard
+        .events
         .iter()
         .filter(|received| matches!(received.event, Event::Gap { .. }));
     record(Occurrence::GapHeard, gaps.count() as u64);
@@ -219,16 +228,16 @@ pub fn in_history(history: &History) -> BTreeMap<Occurrence, u64> {
     };
     record(
         Occurrence::PatternHeard,
-        history.heard.iter().filter(by_pattern).count() as u64,
+        history.events.iter().filter(by_pattern).count() as u64,
     );
     let watched = history
-        .copied
+        .copies
         .iter()
         .filter(|copy| copy.known != KeyContents::Missing);
     record(Occurrence::Watched, watched.count() as u64);
     record(
         Occurrence::WatchGap,
-        history.copied.iter().map(|copy| copy.gaps).sum(),
+        history.copies.iter().map(|copy| copy.gaps).sum(),
     );
     record(
         Occurrence::DiedWhileAsked,
@@ -255,71 +264,27 @@ pub fn in_history(history: &History) -> BTreeMap<Occurrence, u64> {
         Occurrence::OneWay,
         count_partitions(&|partition| partition.is_one_way),
     );
-    record(
-        Occurrence::StartedInParts,
-        restarts_during_partitions(history, &partitions),
-    );
-    let starts = |node: usize| {
-        restarts(history)
-            .filter(|process| process.node == node)
-            .count() as u64
-    };
-    record(
-        Occurrence::AllRestarted,
-        (0..history.plan.nodes)
-            .map(starts)
-            .min()
-            .unwrap_or_default(),
-    );
-    record(Occurrence::DiedForEver, permanent_deaths(history));
-    for occurrence in history.asked.iter().flat_map(in_request) {
+    for (occurrence, count) in starts::count(history, &partitions) {
+        record(occurrence, count as u64);
+    }
+    let shrunk_limits = knobs::for_plan(&history.plan).len();
+    record(Occurrence::ShrunkLimit, shrunk_limits as u64);
+    record(Occurrence::UnequalLinks, slow_links(history));
+    for occurrence in history.requests.iter().flat_map(in_request) {
         *counts.entry(occurrence).or_default() += 1;
     }
     count_expirations(history, &mut counts);
     counts
 }
 
-/// The processes that started during the fault phase on a node whose previous process had died or
-/// left.
-fn restarts(history: &History) -> impl Iterator<Item = &Process> {
-    let has_ended = |process: &Process, by: u64| {
-        process
-            .until
-            .is_some_and(|(at, end)| at <= by && matches!(end, ProcessEnd::Died | ProcessEnd::Left))
-    };
-    history.processes.iter().filter(move |process| {
-        let mut earlier = history
-            .processes
-            .iter()
-            .filter(|other| other.node == process.node && other.from < process.from);
-        process.from < history.calm_at
-            && earlier
-                .next_back()
-                .is_some_and(|other| has_ended(other, process.from))
-    })
-}
-
-fn restarts_during_partitions(history: &History, partitions: &[Partition]) -> u64 {
-    let is_during = |process: &&Process| {
-        partitions.iter().any(|partition| {
-            !partition.is_one_way && (partition.from_ms..partition.until_ms).contains(&process.from)
-        })
-    };
-    restarts(history).filter(is_during).count() as u64
-}
-
-fn permanent_deaths(history: &History) -> u64 {
-    let last = |node: usize| {
-        history
-            .processes
-            .iter()
-            .rfind(|process| process.node == node)
-    };
-    let is_dead = |process: &&Process| matches!(process.until, Some((_, ProcessEnd::Died)));
-    (0..history.plan.nodes)
-        .filter_map(last)
-        .filter(is_dead)
-        .count() as u64
+/// Counts the delays that made a link slower than the usual latency, if a message met one.
+fn slow_links(history: &History) -> u64 {
+    let usual_ms = history.plan.settings.latency_ms.1;
+    let is_slow =
+        |fault: &Fault| matches!(fault, Fault::Delay { min_ms, .. } if *min_ms > usual_ms);
+    let has_delayed = history.occurred.contains_key(&FaultKind::Delay);
+    let faults = history.plan.faults();
+    faults.filter(|(_, it)| has_delayed && is_slow(it)).count() as u64
 }
 
 fn is_down(state: MemberState) -> bool {
@@ -340,7 +305,7 @@ fn requests_lost_to_crashes(history: &History) -> u64 {
         request.answer.is_none()
             && death.is_some_and(|at| request.given_up.is_none_or(|given_up| given_up >= *at))
     };
-    history.asked.iter().filter(was_pending).count() as u64
+    history.requests.iter().filter(was_pending).count() as u64
 }
 
 /// An atomic command that succeeds after more than this time is assumed to have been retried.
@@ -350,6 +315,9 @@ fn in_request(request: &RequestRecord) -> Vec<Occurrence> {
     let mut occurred = Vec::new();
     if request.given_up.is_some() {
         occurred.push(Occurrence::GivenUp);
+    }
+    if let Some((_, Err(Error::TryAgain(TryAgain::NotCaughtUp { .. })))) = request.answer {
+        occurred.push(Occurrence::NotCaughtUp);
     }
     let ClientRequest::Command { via, words } = &request.ask else {
         if matches!(request.ask, ClientRequest::EndSession) && request.wrote.is_some() {
@@ -402,7 +370,7 @@ fn in_request(request: &RequestRecord) -> Vec<Occurrence> {
 /// from a node has expired.
 fn count_expirations(history: &History, counts: &mut BTreeMap<Occurrence, u64>) {
     let mut held: BTreeSet<(Origin, &str)> = BTreeSet::new();
-    for request in &history.asked {
+    for request in &history.requests {
         let (ClientRequest::Command { words, .. }, Some(process), Some((_, Ok(reply)))) =
             (&request.ask, request.process, &request.answer)
         else {
@@ -467,6 +435,13 @@ impl fmt::Display for Occurrence {
             Self::WatchGap => "a watcher received a Gap",
             Self::Tracked => "a session was tracked in a topic",
             Self::PatternHeard => "a message was received through a pattern",
+            Self::ShrunkLimit => "an internal limit was shrunk",
+            Self::WrongClockRestart => "a node restarted with a wrong clock",
+            Self::FullShutdown => "all nodes had stopped cleanly",
+            Self::UnequalLinks => "a link was slower than the others",
+            Self::NotCaughtUp => {
+                "an atomic command was refused because restarted nodes had not caught up"
+            }
         })
     }
 }

@@ -37,14 +37,14 @@ fn page_of(report: &str) -> String {
 }
 
 #[test]
-fn they_leave_a_seed_s_other_faults_as_they_were_and_only_their_plans_have_version_3() {
+fn they_leave_a_seed_s_other_faults_as_they_were() {
     let ordinary = simulation().explore();
     let with_calls = simulation().explore().with(FaultType::CALL_FAULTS.to_vec());
     let mut seeds_with_windows = 0;
     for seed in 0..100 {
         let mut plan = with_calls.plan(seed);
         assert_eq!(FaultPlan::from_json(&plan.to_json()).as_ref(), Ok(&plan));
-        let (had_version_3, steps) = (plan.to_json().contains("\"version\": 3"), plan.steps.len());
+        let steps = plan.steps.len();
         (plan.steps).retain(|it| {
             !matches!(
                 it.1,
@@ -52,8 +52,7 @@ fn they_leave_a_seed_s_other_faults_as_they_were_and_only_their_plans_have_versi
             )
         });
         assert_eq!(plan.to_json(), ordinary.plan(seed).to_json());
-        assert_eq!(had_version_3, plan.steps.len() < steps);
-        seeds_with_windows += usize::from(had_version_3);
+        seeds_with_windows += usize::from(plan.steps.len() < steps);
     }
     assert!((60..90).contains(&seeds_with_windows));
 }
@@ -261,11 +260,11 @@ fn a_flood_of_calls_is_bounded_and_displaces_no_gap() {
 }
 
 #[test]
-fn failed_calls_leave_a_seed_s_other_faults_as_they_were_and_have_version_4() {
+fn failed_calls_leave_a_seed_s_other_faults_as_they_were() {
     let ordinary = || simulation().main(async || ()).explore();
     for seed in 0..100 {
         let mut plan = ordinary().with([FaultType::FailedCalls]).plan(seed);
-        assert!(plan.to_json().contains("\"version\": 4"));
+        assert_ne!(plan, ordinary().plan(seed));
         assert_eq!(FaultPlan::from_json(&plan.to_json()).as_ref(), Ok(&plan));
         (plan.steps).retain(|it| !matches!(it.1, Disruption::FailedCalls { .. }));
         assert_eq!(plan.to_json(), ordinary().plan(seed).to_json());

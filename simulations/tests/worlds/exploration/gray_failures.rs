@@ -115,11 +115,11 @@ fn an_exploration_has_gray_failures_only_if_it_asks_for_them() {
             Disruption::FlapLink { .. } | Disruption::StallDisk { .. } | Disruption::Starve { .. }
         )
     };
-    let released = with_disks(3).explore();
+    let ordinary = with_disks(3).explore();
     let gray = with_disks(3)
         .explore()
         .with(FaultType::GRAY_FAILURES.iter().copied());
-    assert!(!(0..50).any(|seed| released.plan(seed).steps.iter().any(is_gray)));
+    assert!(!(0..50).any(|seed| ordinary.plan(seed).steps.iter().any(is_gray)));
     assert!((0..50).any(|seed| gray.plan(seed).steps.iter().any(is_gray)));
     for plan in (0..50).map(|seed| gray.plan(seed)) {
         assert_eq!(FaultPlan::from_json(&plan.to_json()), Ok(plan));

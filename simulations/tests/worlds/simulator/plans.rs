@@ -43,7 +43,7 @@ fn every_node_that_is_called_before_quiescence_is_running() {
     let history = trial.history.unwrap();
     let calls = || {
         history
-            .asked
+            .requests
             .iter()
             .filter(|calls| calls.at < history.calm_at)
     };
@@ -60,7 +60,7 @@ fn every_node_that_is_called_before_quiescence_is_running() {
 fn run_scenario<T: Send>(seed: u64, scenario: impl FnOnce(&mut World) -> T + Send) -> T {
     Simulation::of_plan(&plan(seed)).run(|world| {
         world.until("all are ready", TIMEOUT, |world| {
-            (0..NODES).all(|node| world.look(node).is_some_and(|observed| observed.ready))
+            (0..NODES).all(|node| world.probe(node).is_some_and(|observed| observed.ready))
         });
         world.settle();
         scenario(world)
@@ -83,7 +83,7 @@ fn fault_count(world: &World, kind: FaultKind) -> u64 {
 fn write(world: &mut World, ms: u64) {
     for round in 0..ms / 100 {
         for node in 0..NODES {
-            let Some(observed) = world.look(node) else {
+            let Some(observed) = world.probe(node) else {
                 continue;
             };
             world.run(
@@ -182,7 +182,7 @@ fn throttled_data_arrives_soon_after_the_bandwidth_limit_is_lifted() {
                     bytes_per_second: 200,
                 });
             }
-            let observed = world.look(0).unwrap();
+            let observed = world.probe(0).unwrap();
             let job = async move { drop(observed.presence.set("long", &vec![b'x'; 50_000]).await) };
             world.run(0, Box::pin(job));
             advance(world, 2_000);
@@ -215,7 +215,7 @@ fn after_each_kind_of_fault_all_that_run_agree_and_the_fault_was_counted() {
                     world.inject(&Fault::Start { node });
                 }
                 world.until("all are ready", TIMEOUT, |world| {
-                    (0..NODES).all(|n| world.look(n).is_some_and(|observed| observed.ready))
+                    (0..NODES).all(|n| world.probe(n).is_some_and(|observed| observed.ready))
                 });
                 world.settle();
                 let stopped = matches!(
@@ -229,9 +229,9 @@ fn after_each_kind_of_fault_all_that_run_agree_and_the_fault_was_counted() {
                     members(world, "n0", "set").len()
                 );
                 assert!(
-                    world.carried().frames > 100 && world.carried().datagrams > 100,
+                    world.traffic().frames > 100 && world.traffic().datagrams > 100,
                     "{:?}",
-                    world.carried()
+                    world.traffic()
                 );
                 world.trace_hash()
             })
@@ -248,7 +248,7 @@ fn an_interrupted_snapshot_is_still_loaded() {
         Simulation::of_plan(&plan).run(|world| {
             world.inject(&Fault::Crash { node: 2 });
             world.until("two are ready", TIMEOUT, |world| {
-                (0..2).all(|node| world.look(node).is_some_and(|observed| observed.ready))
+                (0..2).all(|node| world.probe(node).is_some_and(|observed| observed.ready))
             });
             world.on("n0", async |presence| {
                 for entry in 0..2_000 {
@@ -264,7 +264,7 @@ fn an_interrupted_snapshot_is_still_loaded() {
             }
             world.inject(&Fault::Start { node: 2 });
             world.until("the third is ready", TIMEOUT, |world| {
-                world.look(2).is_some_and(|observed| observed.ready)
+                world.probe(2).is_some_and(|observed| observed.ready)
             });
             world.settle();
             assert!(
@@ -286,7 +286,7 @@ fn a_one_way_cut_is_detected_and_heals() {
         run_scenario(seed, |world| {
             world.inject(&Fault::Cut { from: 0, to: 1 });
             world.until("n1 considers n0 Down or has no link", TIMEOUT, |world| {
-                let observed = world.look(1).unwrap();
+                let observed = world.probe(1).unwrap();
                 observed.linked.len() < 2
                     || observed
                         .members
@@ -318,7 +318,7 @@ fn a_fault_that_does_not_apply_to_the_nodes_state_does_nothing() {
         world.inject(&Fault::Pause { node: 2 });
         world.inject(&Fault::Leave { node: 2 });
         let job = Box::pin(async { panic!("a crashed node ran a job") });
-        assert!(!world.run(2, job) && world.look(2).is_none());
+        assert!(!world.run(2, job) && world.probe(2).is_none());
         let once: BTreeSet<_> = Stage::occurred(world).into_iter().collect();
         assert_eq!(once, BTreeSet::from([(FaultKind::Crash, 1)]));
     });
@@ -328,8 +328,8 @@ fn a_fault_that_does_not_apply_to_the_nodes_state_does_nothing() {
 fn a_paused_process_is_seen_as_paused_and_its_jobs_wait() {
     run_scenario(1, |world| {
         world.inject(&Fault::Pause { node: 1 });
-        assert!(world.look(1).unwrap().paused);
-        let presence = world.look(1).unwrap().presence;
+        assert!(world.probe(1).unwrap().paused);
+        let presence = world.probe(1).unwrap().presence;
         assert!(world.run(
             1,
             Box::pin(async move { drop(presence.set("key", "late").await) })

@@ -22,6 +22,26 @@ const ZONES: usize = 3;
 const FIRST_LOSS_MS: u64 = 8_000;
 const AFTER_LOSSES_MS: u64 = 40_000;
 
+/// Another list or order would change the plan of every seed.
+const FAULTS: [FaultType; 16] = [
+    FaultType::Crashes,
+    FaultType::Leaves,
+    FaultType::Pauses,
+    FaultType::Partitions,
+    FaultType::BadNetwork,
+    FaultType::Clocks,
+    FaultType::ClientDisconnects,
+    FaultType::RollingDeploys,
+    FaultType::BlueGreenDeploys,
+    FaultType::NewNames,
+    FaultType::Scaling,
+    FaultType::LostZones,
+    FaultType::LostDisks,
+    FaultType::SlowDisks,
+    FaultType::FullRestarts,
+    FaultType::FullDisks,
+];
+
 /// A seed chooses only a few of the listed types, so these are listed several times.
 const FREQUENT_FAULTS: [FaultType; 5] = [
     FaultType::Crashes,
@@ -203,9 +223,9 @@ impl Setup {
 
     pub(super) fn plan(self) -> FaultPlan {
         let mut builder = PlanBuilder::new("whole-game", self.seed, self.nodes, Duration::ZERO);
-        let node = builder.dice.index(self.nodes);
-        let from_ms = builder.dice.between(8_000, 12_000);
-        let mut until_ms = from_ms + builder.dice.between(500, 10_000);
+        let node = builder.rng.index(self.nodes);
+        let from_ms = builder.rng.between(8_000, 12_000);
+        let mut until_ms = from_ms + builder.rng.between(500, 10_000);
         match self.scenario {
             Scenario::Operations => return self.random_plan(secs(20)),
             Scenario::NewVoters => return self.random_plan(secs(10)),
@@ -214,9 +234,9 @@ impl Setup {
             Scenario::OneCrash => builder.restart(from_ms, until_ms, node),
             Scenario::OnePause => builder.pause(from_ms, until_ms, node),
             Scenario::ShortPartition => {
-                until_ms += builder.dice.below(10_000);
+                until_ms += builder.rng.below(10_000);
                 // The first voter usually leads, and is then cut off with most of the nodes.
-                let (one, other) = if self.has_named_voters && builder.dice.percent(70) {
+                let (one, other) = if self.has_named_voters && builder.rng.percent(70) {
                     (vec![0, 3, 4], vec![1, 2])
                 } else {
                     builder.parts()
@@ -247,9 +267,9 @@ impl Setup {
                 until_ms += (self.grace + secs(10)).as_millis() as u64;
                 let (one, other) = builder.parts();
                 builder.partition(from_ms, until_ms, &one, &other);
-                if builder.dice.percent(50) {
+                if builder.rng.percent(50) {
                     // Actors change hosts while the sides merge.
-                    let leave_ms = until_ms + builder.dice.below(3_000);
+                    let leave_ms = until_ms + builder.rng.below(3_000);
                     until_ms = leave_ms + 2_000;
                     builder.redeploy(leave_ms, until_ms, node);
                 }
@@ -273,7 +293,7 @@ impl Setup {
 
     fn random_plan(self, duration: Duration) -> FaultPlan {
         let types = [
-            FaultType::ALL,
+            &FAULTS[..],
             FaultType::GRAY_FAILURES,
             &FREQUENT_FAULTS.repeat(3),
         ]

@@ -311,7 +311,7 @@ impl<'a> Anomalies<'a> {
         };
         let became_ready = self
             .history
-            .readied
+            .ready_records
             .iter()
             .filter(|it| since.at <= it.at && it.at <= to);
         let lacks_at_first = |it: &ReadyRecord| {

@@ -178,13 +178,13 @@ fn returned_value(request: &RequestRecord) -> Option<&Bytes> {
 /// The deliveries of messages that were published once.
 fn messages(history: &History) -> Vec<Handoff<'_>> {
     let mut publishers: BTreeMap<(Bytes, Bytes), Vec<&RequestRecord>> = BTreeMap::new();
-    for one in history.asked.iter().filter_map(publication) {
+    for one in history.requests.iter().filter_map(publication) {
         publishers
             .entry((one.topic, one.message))
             .or_default()
             .push(one.request);
     }
-    let deliveries = history.heard.iter().filter_map(|received| {
+    let deliveries = history.events.iter().filter_map(|received| {
         let Event::Message { topic, payload, .. } = &received.event else {
             return None;
         };
@@ -212,7 +212,9 @@ fn check_vectors(history: &History, handoffs: &[Handoff], verdict: &mut Verdict)
         at,
     } in handoffs
     {
-        let later = &history.asked[history.asked.partition_point(|request| request.at <= *at)..];
+        let later = &history.requests[history
+            .requests
+            .partition_point(|request| request.at <= *at)..];
         let next = later
             .iter()
             .find(|request| request.process == Some(*receiver) && request.begun.is_some());

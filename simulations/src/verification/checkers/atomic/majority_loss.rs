@@ -112,7 +112,7 @@ impl<'a> Majority<'a> {
 
     /// Whether a process became ready without any operation of another.
     fn began_empty(&self, origin: Origin) -> bool {
-        let mut records = self.history.readied.iter();
+        let mut records = self.history.ready_records.iter();
         records.any(|it| it.origin == origin && it.knew.keys().all(|known| *known == origin))
     }
 

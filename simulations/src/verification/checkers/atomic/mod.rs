@@ -82,7 +82,7 @@ pub(super) fn check(history: &History) -> Verdict {
 fn by_key(history: &History) -> BTreeMap<Bytes, Vec<(&RequestRecord, ParsedRequest<'_>)>> {
     let mut keys: BTreeMap<Bytes, Vec<(&RequestRecord, ParsedRequest)>> = BTreeMap::new();
     for request in history
-        .asked
+        .requests
         .iter()
         .filter(|request| request.process.is_some())
     {

@@ -113,7 +113,7 @@ pub(super) fn entries(history: &History) -> Vec<EphemeralEntry<'_>> {
     let mut found: BTreeMap<VisibleEntry, Vec<EphemeralEntry>> = BTreeMap::new();
     let client_grace = history.plan.settings.config().client_grace;
     for request in history
-        .asked
+        .requests
         .iter()
         .filter(|request| request.wrote.is_some())
     {
@@ -135,7 +135,7 @@ pub(super) fn entries(history: &History) -> Vec<EphemeralEntry<'_>> {
         }
     }
     let mut by_key: BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> = BTreeMap::new();
-    for request in &history.asked {
+    for request in &history.requests {
         let Some(command) = commands::parse(&request.ask) else {
             continue;
         };

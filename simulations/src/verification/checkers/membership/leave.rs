@@ -88,7 +88,7 @@ fn check_leave(stability: &Stability, history: &History, leaver: &Process, verdi
         return;
     }
     let written = history
-        .asked
+        .requests
         .iter()
         .filter(|request| is_completed_by(request, leaver.origin, left_at));
     let written = written
@@ -153,7 +153,7 @@ fn has_published_for(history: &History, leaver: &Process, node: usize, lost_at: 
         let ended_at = request.process.and_then(|it| history.ended_at(it));
         request.node == node && request.at <= lost_at && ended_at >= Some(lost_at)
     });
-    let requests = history.asked.iter();
+    let requests = history.requests.iter();
     requests
         .filter(|request| request.process == Some(leaver.origin))
         .filter_map(publication)
@@ -173,7 +173,7 @@ fn awaits_down_home(history: &History, leaver: &Process, before: &Sample) -> boo
         observed.is_some_and(|observed| observed.members.get(&dead) == Some(&MemberState::Down))
     };
     let pops: Vec<&RequestRecord> = history
-        .asked
+        .requests
         .iter()
         .filter(|request| is_pop_of(request, leaver.origin))
         .collect();
@@ -213,7 +213,7 @@ fn awaits_majority(history: &History, leaver: &Process, before: &Sample) -> bool
                 None => true,
             }
     };
-    history.asked.iter().any(is_in_doubt) && !history.has_majority(before)
+    history.requests.iter().any(is_in_doubt) && !history.has_majority(before)
 }
 
 fn is_pop_of(request: &RequestRecord, process: Origin) -> bool {

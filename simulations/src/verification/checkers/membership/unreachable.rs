@@ -32,7 +32,7 @@ pub(crate) fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new("reach", "an unreachable node does not delay the others");
     let stability = Stability::new(history);
     for request in history
-        .asked
+        .requests
         .iter()
         .filter(|request| is_checkable(history, request))
     {

@@ -187,7 +187,7 @@ impl Miss<'_> {
             .map(|it| it.topic.len() + it.message.len() + OVERHEAD_BYTES)
             .sum();
         let matching = recent.filter(|it| self.subscription.target.matches_topic(&it.topic));
-        let stops_reading = history.asked.iter().any(|request| {
+        let stops_reading = history.requests.iter().any(|request| {
             request.client == self.subscription.request.client
                 && request.ask == ClientRequest::Dawdle
         });

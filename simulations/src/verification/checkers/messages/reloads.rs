@@ -22,7 +22,7 @@ pub(crate) fn check(history: &History) -> Verdict {
     let Some(last) = last.filter(|it| it.at >= history.calm_at && it.is_connected()) else {
         return verdict;
     };
-    let published: Vec<Published> = history.asked.iter().filter_map(publication).collect();
+    let published: Vec<Published> = history.requests.iter().filter_map(publication).collect();
     for subscription in subscriptions(history) {
         let node = last.nodes[subscription.request.node].as_ref();
         let is_reading = subscription.ended >= last.at && is_reading(history, &subscription);
@@ -77,7 +77,7 @@ fn loads<'a>(history: &'a History, subscription: &SubscriptionRecord) -> Option<
         .samples_between(subscription.confirmed? + 1, u64::MAX)
         .iter())
     .find_map(|sample| sample.nodes[request.node].as_ref().filter(|it| it.ready))?;
-    let last = history.heard.iter().rfind(|event| {
+    let last = history.events.iter().rfind(|event| {
         event.client == request.client
             && event.subscription == subscription.number
             && SubscriptionTarget::of_event(event) == subscription.target
@@ -88,7 +88,7 @@ fn loads<'a>(history: &'a History, subscription: &SubscriptionRecord) -> Option<
 
 /// Whether the client reads at the end.
 fn is_reading(history: &History, subscription: &SubscriptionRecord) -> bool {
-    let toggle = history.asked.iter().rfind(|request| {
+    let toggle = history.requests.iter().rfind(|request| {
         request.client == subscription.request.client
             && matches!(request.ask, ClientRequest::Dawdle | ClientRequest::Listen)
     });

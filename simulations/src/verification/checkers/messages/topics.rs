@@ -53,9 +53,9 @@ pub(crate) fn check(history: &History) -> Verdict {
         "G7",
         "topics: FIFO, at most once, no duplicates; every loss is counted",
     );
-    let published: Vec<Published> = history.asked.iter().filter_map(publication).collect();
+    let published: Vec<Published> = history.requests.iter().filter_map(publication).collect();
     let mut received: BTreeMap<SubscriptionKey, Vec<&ReceivedEvent>> = BTreeMap::new();
-    for event in &history.heard {
+    for event in &history.events {
         received
             .entry((
                 event.client,
@@ -206,7 +206,7 @@ pub(crate) fn subscriptions(history: &History) -> Vec<SubscriptionRecord<'_>> {
     let mut numbers: BTreeMap<(u32, SubscriptionTarget), u32> = BTreeMap::new();
     let end = history.samples.last().map_or(0, |last| last.at);
     let mut found = Vec::new();
-    for (index, request) in history.asked.iter().enumerate() {
+    for (index, request) in history.requests.iter().enumerate() {
         let (Some(target), Some(process)) = (
             SubscriptionTarget::of_request(&request.ask),
             request.process,
@@ -216,7 +216,7 @@ pub(crate) fn subscriptions(history: &History) -> Vec<SubscriptionRecord<'_>> {
         let number = numbers.entry((request.client, target)).or_default();
         let ends =
             |later: &&RequestRecord| later.client == request.client && target.is_ended_by(later);
-        let unsubscribed = history.asked[index..]
+        let unsubscribed = history.requests[index..]
             .iter()
             .find(ends)
             .map(|later| later.at);
@@ -263,7 +263,7 @@ fn last_read_time(
             && lineage.is_some_and(|lineage| lineage.last() == history.lineage(process).last())
     };
     let toggles = history
-        .asked
+        .requests
         .iter()
         .filter(|request| matches!(request.ask, ClientRequest::Dawdle | ClientRequest::Listen));
     let toggles = toggles

@@ -21,7 +21,7 @@ pub(crate) fn check(history: &History) -> Verdict {
         "watch",
         "a watcher's copy matches the data, and every tracked session is present",
     );
-    for copy in &history.copied {
+    for copy in &history.copies {
         verdict.check(
             copy.misfit.is_none(),
             copy.misfit.as_ref().map_or(0, |(at, _)| *at),
@@ -52,7 +52,7 @@ pub(crate) fn check(history: &History) -> Verdict {
 
 /// Checks that each copy equals what its node shows at the end.
 fn check_copies(history: &History, last: &Sample, verdict: &mut Verdict) {
-    for copy in &history.copied {
+    for copy in &history.copies {
         let is_alive = |origin| history.lineage(copy.process).contains(&origin);
         let Some(observed) = last.nodes[copy.node]
             .as_ref()
@@ -89,7 +89,7 @@ fn sorted(visible: &KeyContents) -> KeyContents {
 /// Checks that exactly the tracked sessions are present at the end.
 fn check_tracking(history: &History, last: &Sample, verdict: &mut Verdict) {
     let named: BTreeSet<&String> = history
-        .asked
+        .requests
         .iter()
         .filter_map(|request| {
             if let ClientRequest::Track { topic, .. } = &request.ask {
@@ -101,7 +101,7 @@ fn check_tracking(history: &History, last: &Sample, verdict: &mut Verdict) {
         .collect();
     for topic in named {
         let expected: BTreeSet<(Bytes, Bytes)> = history
-            .asked
+            .requests
             .iter()
             .filter_map(|request| tracked(history, last, request, topic))
             .collect();
@@ -147,7 +147,7 @@ fn tracked(
     let is_same_client = |other: &&RequestRecord| {
         other.client == request.client && other.at >= request.at && !std::ptr::eq(*other, request)
     };
-    let mut later = history.asked.iter().filter(is_same_client);
+    let mut later = history.requests.iter().filter(is_same_client);
     // Tracking a client again ends its previous session.
     let is_over = later.any(|other| {
         other.begun.is_some()

@@ -22,7 +22,7 @@ use crate::shared::plan::{Fault, commands};
 use crate::shared::stage::Received;
 use crate::verification::checkers::Verdict;
 use crate::verification::checkers::stable_periods::Stability;
-use crate::verification::history::{Deliveries, History};
+use crate::verification::history::History;
 
 /// The time allowed for reconnecting and for finding out what is missing.
 const RECONNECT_MS: u64 = 5_000;
@@ -39,12 +39,12 @@ pub(crate) fn catch_up_limit_ms(backlog: u64, spare: u64) -> u64 {
 }
 
 /// Checks a history.
-pub(crate) fn check(history: &History, deliveries: &Deliveries) -> Verdict {
+pub(crate) fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new(
         "lag",
         "a node catches up at the speed of its link, and receives little twice",
     );
-    if let Some(recovery) = Recovery::find(history, deliveries) {
+    if let Some(recovery) = Recovery::find(history) {
         recovery.check_time(&mut verdict);
         recovery.check_excess(&mut verdict);
         recovery.check_snapshots(&mut verdict);
@@ -55,7 +55,6 @@ pub(crate) fn check(history: &History, deliveries: &Deliveries) -> Verdict {
 /// The return of the node that has a bandwidth.
 struct Recovery<'a> {
     history: &'a History,
-    deliveries: &'a Deliveries,
     node: usize,
     bandwidth: u64,
     healthy_peer: usize,
@@ -70,7 +69,7 @@ struct Recovery<'a> {
 }
 
 impl<'a> Recovery<'a> {
-    fn find(history: &'a History, deliveries: &'a Deliveries) -> Option<Self> {
+    fn find(history: &'a History) -> Option<Self> {
         let plan = &history.plan;
         let (node, bandwidth) = bandwidth::of_plan(plan)?;
         let is_absence = |(_, fault): (u64, &Fault)| match *fault {
@@ -83,7 +82,7 @@ impl<'a> Recovery<'a> {
             .contains(&other),
         };
         let is_idle = |peer: &usize| {
-            let mut requests = history.asked.iter();
+            let mut requests = history.requests.iter();
             !requests.any(|it| it.node == *peer && it.at < history.calm_at)
         };
         let stability = Stability::new(history);
@@ -99,7 +98,6 @@ impl<'a> Recovery<'a> {
             .rfind(|(at, staleness)| *at >= back_at && *staleness > MAX_STALENESS_MS);
         Some(Self {
             history,
-            deliveries,
             node,
             bandwidth,
             healthy_peer: (0..node).rfind(is_idle)?,
@@ -187,7 +185,7 @@ impl<'a> Recovery<'a> {
     fn received(&self, node: usize, from: u64, to: u64) -> Received {
         let [before, after] = [from.min(to), to].map(|at| {
             let sample = self.history.samples_until(at).len().saturating_sub(1);
-            self.deliveries[sample][node]
+            self.history.samples[sample].received[node]
         });
         Received {
             datagrams: after.datagrams - before.datagrams,
@@ -200,7 +198,7 @@ impl<'a> Recovery<'a> {
 /// The most that one snapshot of the strings which clients have set can take.
 fn snapshot_bytes(history: &History) -> u64 {
     let mut sizes = BTreeMap::new();
-    for request in &history.asked {
+    for request in &history.requests {
         if let Some(Command::Set { key, value, .. }) = commands::parse(&request.ask) {
             let bytes = key.len() + value.len() + ENTRY_OVERHEAD_BYTES;
             sizes.insert(key, bytes as u64);

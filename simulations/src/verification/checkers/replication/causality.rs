@@ -21,13 +21,13 @@ pub(crate) fn check(history: &History) -> Verdict {
         "a subscriber that receives a message can read what its publisher wrote before it",
     );
     let mut published: BTreeMap<(Bytes, Bytes), Vec<Published>> = BTreeMap::new();
-    for publish in history.asked.iter().filter_map(publication) {
+    for publish in history.requests.iter().filter_map(publication) {
         published
             .entry((publish.topic.clone(), publish.message.clone()))
             .or_default()
             .push(publish);
     }
-    for received in &history.heard {
+    for received in &history.events {
         let Event::Message { topic, payload, .. } = &received.event else {
             continue;
         };

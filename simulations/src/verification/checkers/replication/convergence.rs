@@ -170,7 +170,7 @@ fn allowed_difference_ms(plan: &Plan) -> u64 {
 /// Each node times the grace period of a lost node's Redis clients from when it noticed the loss, so
 /// their entries can differ for that long.
 fn client_grace_ms(history: &History) -> u64 {
-    if history.asked.iter().any(is_of_redis_client) {
+    if history.requests.iter().any(is_of_redis_client) {
         history.plan.settings.config().client_grace.as_millis() as u64
     } else {
         0
@@ -239,7 +239,7 @@ fn check_same_reads(history: &History, last: &Sample, verdict: &mut Verdict) {
 /// The keys on which any client tried to set an expiry.
 fn expiring_keys(history: &History) -> BTreeSet<String> {
     let commands = history
-        .asked
+        .requests
         .iter()
         .filter_map(|request| commands::parse(&request.ask));
     let expiring = commands.filter(|command| {

@@ -33,7 +33,7 @@ pub(crate) fn check(history: &History) -> Verdict {
     check_replica_counts(history, &mut verdict);
     let survivors = known_to_survivors(history);
     for request in history
-        .asked
+        .requests
         .iter()
         .filter(|request| matches!(request.answer, Some((_, Ok(_)))))
     {
@@ -65,7 +65,7 @@ pub(crate) fn check(history: &History) -> Verdict {
 /// Checks that enough nodes had each write when it was acknowledged. Nodes that ended after it was
 /// issued, were leaving, or had not been observed yet are assumed to have had it.
 fn check_replica_counts(history: &History, verdict: &mut Verdict) {
-    for request in &history.asked {
+    for request in &history.requests {
         let (Some((at, Ok(_))), Some(had_by)) = (&request.answer, request.had_by) else {
             continue;
         };

@@ -131,7 +131,7 @@ fn check_join(stability: &Stability, process: &Process, verdict: &mut Verdict) {
         });
     };
     for readiness in history
-        .readied
+        .ready_records
         .iter()
         .filter(|readiness| readiness.origin == process.origin)
     {
@@ -140,7 +140,7 @@ fn check_join(stability: &Stability, process: &Process, verdict: &mut Verdict) {
     let is_from_joiner = |request: &&RequestRecord| {
         request.ready && request.process == Some(process.origin) && request.at <= ready.at
     };
-    for request in history.asked.iter().filter(is_from_joiner) {
+    for request in history.requests.iter().filter(is_from_joiner) {
         check_vector(&request.saw, request.at, &|| {
             format!("reports ready when it receives `{}`,", request.ask)
         });

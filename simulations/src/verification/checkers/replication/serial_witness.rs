@@ -87,7 +87,7 @@ pub(crate) fn check(history: &History) -> Verdict {
 fn by_key(history: &History) -> BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> {
     let mut keys: BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> = BTreeMap::new();
     for request in history
-        .asked
+        .requests
         .iter()
         .filter(|request| request.process.is_some())
     {
@@ -106,7 +106,7 @@ fn by_key(history: &History) -> BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> 
             |command: &Command| matches!(command, Command::Incrby { .. } | Command::Hincrby { .. });
         keys.retain(|_, requests| !requests.iter().any(|(_, command)| counts(command)));
     }
-    for request in &history.asked {
+    for request in &history.requests {
         if let ClientRequest::CompareAndSet { key, .. } = &request.ask {
             keys.remove(key.as_bytes());
         }

@@ -29,7 +29,7 @@ pub(super) struct MarkerRead<'a> {
 pub(super) fn marker_reads(history: &History, node: usize) -> Vec<MarkerRead<'_>> {
     let mut writes = BTreeMap::<Bytes, Vec<(u64, Reply)>>::new();
     let mut reads = Vec::new();
-    for request in &history.asked {
+    for request in &history.requests {
         let is_marker = matches!(&request.ask, ClientRequest::Command { words, .. }
             if words.split(' ').nth(1).is_some_and(|key| key.starts_with(MARKER_PREFIX)));
         let reply = request.answer.as_ref().and_then(|(_, it)| it.as_ref().ok());

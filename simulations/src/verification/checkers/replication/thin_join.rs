@@ -28,7 +28,7 @@ pub(crate) fn check(history: &History) -> Verdict {
     );
     let plan = &history.plan;
     let node = plan.nodes - 1;
-    let first_request_at = history.asked.first().map_or(0, |it| it.at);
+    let first_request_at = history.requests.first().map_or(0, |it| it.at);
     let is_late_start = |(at, fault): (u64, &Fault)| {
         let ends = [Fault::Crash { node }, Fault::PowerOff { node }].contains(fault);
         ends && at < first_request_at || *fault == Fault::Start { node }
@@ -61,7 +61,7 @@ fn check_first_reads(history: &History, node: usize, verdict: &mut Verdict) {
 
 fn check_locks(history: &History, verdict: &mut Verdict) {
     let mut holders = BTreeMap::new();
-    for request in &history.asked {
+    for request in &history.requests {
         if let Some((at, Ok(Reply::Ok))) = request.answer
             && let Some(Command::Set {
                 key,
@@ -83,7 +83,7 @@ fn check_locks(history: &History, verdict: &mut Verdict) {
 }
 
 fn check_calls(history: &History, joiner: usize, verdict: &mut Verdict) {
-    let requests = history.asked.iter();
+    let requests = history.requests.iter();
     for request in requests.filter(|it| it.node != joiner && it.at < history.calm_at) {
         let has_succeeded = matches!(request.answer, Some((_, Ok(_))));
         verdict.check(has_succeeded, request.at, || {

@@ -62,7 +62,7 @@ fn writes_by_key(history: &History) -> BTreeMap<Bytes, Vec<Write<'_>>> {
     let mut keys: BTreeMap<Bytes, Vec<Write>> = BTreeMap::new();
     let mut atomic_keys: Vec<Bytes> = Vec::new();
     for request in history
-        .asked
+        .requests
         .iter()
         .filter(|request| request.process.is_some())
     {

@@ -70,7 +70,7 @@ fn acknowledged_writes_must_survive_a_new_incarnation_of_their_author() {
             history.processes.push(again);
         }
         history
-            .asked
+            .requests
             .retain(|request| request.process != Some(old) || request.at < at);
         for sample in history.samples.iter_mut().filter(|sample| sample.at >= at) {
             for observed in sample.nodes.iter_mut().flatten() {
@@ -128,7 +128,7 @@ fn requests_in_a_healthy_cluster_must_complete_in_time() {
     });
     assert_rejects(check, "subscribe calm:topic", |history| {
         let mut subscriptions = history
-            .asked
+            .requests
             .iter_mut()
             .filter(|request| matches!(request.ask, ClientRequest::Subscribe { .. }));
         subscriptions.next_back().unwrap().answer = None;
@@ -139,7 +139,7 @@ fn requests_in_a_healthy_cluster_must_complete_in_time() {
         let mut last = find_request(&mut history, lock).clone();
         last.at = history.calm_at + after;
         last.answer = Some((last.at, Ok(Reply::Nil)));
-        history.asked.push(last);
+        history.requests.push(last);
         assert_eq!(liveness::check(&history).is_kept(), passes, "{after}");
     }
     // Nothing is checked during a fault, or if the home node may be out of memory.

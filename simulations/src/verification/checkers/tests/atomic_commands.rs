@@ -17,7 +17,7 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
             check,
             "the same sum",
             with(|history| {
-                let counts = history.asked.iter_mut().filter(|request| {
+                let counts = history.requests.iter_mut().filter(|request| {
                     matches!(
                         &request.ask,
                         ClientRequest::Command {
@@ -40,7 +40,7 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
             "two clients acquired",
             with(|history| {
                 let locks = history
-                    .asked
+                    .requests
                     .iter_mut()
                     .filter(|request| matches!(&request.ask, ClientRequest::Command { words, .. } if words.starts_with("SET lock")));
                 locks.for_each(|request| request.answer.as_mut().unwrap().1 = Ok(Reply::Ok));
@@ -231,7 +231,7 @@ fn a_result_may_repeat_only_if_a_new_node_reached_no_other() {
             }
             sample.nodes.push(Some(new));
         }
-        history.readied.push(ReadyRecord { origin, at, knew });
+        history.ready_records.push(ReadyRecord { origin, at, knew });
         assert_eq!(
             atomic::check(&history).is_kept(),
             passes,
@@ -336,7 +336,7 @@ fn a_fully_replicated_result_must_not_repeat_after_a_later_partition() {
         let before = history.samples_until(at).last().unwrap();
         let all = before.nodes[0].as_ref().unwrap().vector.clone();
         let knew = if knows { all } else { Vector::new() };
-        history.readied.push(ReadyRecord {
+        history.ready_records.push(ReadyRecord {
             origin: Origin(77),
             at,
             knew,
@@ -362,7 +362,7 @@ fn a_lock_has_one_holder_until_it_is_released() {
     let all_win = |history: &mut History| {
         let is_lock = |request: &&mut RequestRecord| matches!(&request.ask, ClientRequest::Command { words, .. } if words.starts_with("SET lock"));
         history
-            .asked
+            .requests
             .iter_mut()
             .filter(is_lock)
             .for_each(|request| request.answer.as_mut().unwrap().1 = Ok(Reply::Ok));
@@ -399,7 +399,7 @@ fn two_compare_and_sets_must_not_replace_the_same_value() {
                     ClientRequest::CompareAndSet { seconds: None, .. }
                 )
             };
-            let cas = history.asked.iter_mut().filter(is_cas).nth(n).unwrap();
+            let cas = history.requests.iter_mut().filter(is_cas).nth(n).unwrap();
             cas.answer.as_mut().unwrap().1 = Ok(Reply::Bulk("x0".into()));
         }
     };
@@ -434,7 +434,7 @@ fn elements_pushed_by_a_session_may_disappear_when_it_ends() {
                 at.saturating_add_signed(later),
             )
         });
-        history.asked.extend(end);
+        history.requests.extend(end);
         let verdict = atomic::check(&history);
         let words = verdict
             .broken
@@ -585,7 +585,7 @@ fn a_pop_may_block_despite_an_available_element_without_a_majority() {
 
 fn overcount(history: &mut History) {
     let is_count = |request: &&mut RequestRecord| matches!(&request.ask, ClientRequest::Command { words, .. } if words == "INCRBY tickets 1");
-    let counts = history.asked.iter_mut().filter(is_count);
+    let counts = history.requests.iter_mut().filter(is_count);
     counts.last().unwrap().answer.as_mut().unwrap().1 = Ok(Reply::Integer(5));
 }
 
@@ -623,7 +623,7 @@ fn increments_apply_once_and_waiters_are_served_in_order() {
     assert_rejects(atomic::check, "sees less than", |history| {
         // This also holds on a node that received no reply, once all nodes have the sum.
         let reads = history
-            .asked
+            .requests
             .iter_mut()
             .filter(|request| request.ask.to_string() == "GET tickets");
         reads.last().unwrap().answer.as_mut().unwrap().1 = Ok(Reply::Bulk("3".into()));
@@ -656,7 +656,7 @@ fn an_element_is_requeued_only_if_a_caller_did_not_receive_it() {
     again(&mut history);
     let mut third = find_request(&mut history, "LPOP queue").clone();
     (third.client, third.answer, third.given_up) = (12, None, Some(11_700));
-    history.asked.push(third);
+    history.requests.push(third);
     let verdict = atomic::check(&history);
     assert!(
         !verdict

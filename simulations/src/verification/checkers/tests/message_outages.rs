@@ -70,10 +70,10 @@ fn a_rejection_that_looks_like_a_crash_may_lose_a_message_but_not_its_gap() {
         (2, [tcp_filters(&[(0, 1)]), pause].concat()),
     ] {
         let mut history = history_of(REJECTING_FIREWALL, nodes, outage.clone());
-        assert!(!history.heard.iter().any(is_message), "{outage:?}");
+        assert!(!history.events.iter().any(is_message), "{outage:?}");
         let verdict = topics::check(&history);
         assert!(verdict.is_kept(), "{outage:?}: {verdict:?}");
-        history.heard.retain(|it| it.topic != "news");
+        history.events.retain(|it| it.topic != "news");
         assert!(reports(&history, "no gap was reported"), "{outage:?}");
     }
 }
@@ -91,8 +91,8 @@ fn other_short_outages_must_not_lose_a_message() {
         (REJECTING_FIREWALL, 2, tcp_filters(&[(0, 1), (1, 0)])),
     ] {
         let mut history = history_of(scenario, nodes, outage.clone());
-        assert!(history.heard.iter().any(is_message), "{outage:?}");
-        history.heard.retain(|it| !is_message(it));
+        assert!(history.events.iter().any(is_message), "{outage:?}");
+        history.events.retain(|it| !is_message(it));
         assert!(reports(&history, NOT_RESENT), "{outage:?}");
     }
 }

@@ -6,28 +6,28 @@ use super::*;
 #[ignore = "slow"]
 fn messages_must_arrive_once_and_in_order_or_be_counted_as_lost() {
     assert_rejects(topics::check, "published later", |history| {
-        history.heard.swap(1, 3);
+        history.events.swap(1, 3);
     });
     assert_rejects(topics::check, "2 times", |history| {
-        history.heard.insert(2, history.heard[1].clone());
+        history.events.insert(2, history.events[1].clone());
     });
     assert_rejects(topics::check, "was never published there", |history| {
-        let Event::Message { payload, .. } = &mut history.heard[0].event else {
+        let Event::Message { payload, .. } = &mut history.events[0].event else {
             panic!("not a message")
         };
         *payload = "other".into();
     });
     assert_rejects(topics::check, "was never published there", |history| {
-        history.heard[0].at = 1_000;
+        history.events[0].at = 1_000;
     });
     assert_rejects(topics::check, "was never published there", |history| {
-        history.heard[0].topic = "olds".to_owned();
+        history.events[0].topic = "olds".to_owned();
     });
     assert_rejects(topics::check, "missed `PUBLISH news m2`", |history| {
-        drop(history.heard.remove(2));
+        drop(history.events.remove(2));
     });
     assert_rejects(topics::check, "missed `PUBLISH news late`", |history| {
-        history.heard.clear();
+        history.events.clear();
     });
 }
 
@@ -35,17 +35,17 @@ fn messages_must_arrive_once_and_in_order_or_be_counted_as_lost() {
 #[ignore = "slow"]
 fn a_subscriber_must_see_the_writes_that_preceded_a_message() {
     assert_rejects(causality::check, "but sees only 0 of them", |history| {
-        history.heard[3].saw.clear();
+        history.events[3].saw.clear();
     });
     assert_rejects(causality::check, "received b\"m4\"", |history| {
-        let author = history.heard[4].process;
-        let publisher = history.heard[4]
+        let author = history.events[4].process;
+        let publisher = history.events[4]
             .saw
             .keys()
             .copied()
             .find(|origin| *origin != author)
             .unwrap();
-        for received in &mut history.heard {
+        for received in &mut history.events {
             *received.saw.get_mut(&publisher).unwrap() -= 1;
         }
     });
@@ -55,7 +55,7 @@ fn a_subscriber_must_see_the_writes_that_preceded_a_message() {
 #[ignore = "slow"]
 fn a_subscribers_last_load_must_have_the_writes_of_missed_messages() {
     assert_rejects(reloads::check, "last loaded 0 operations", |history| {
-        history.heard.clear();
+        history.events.clear();
         let before_the_end = history.samples.len() - 1;
         for sample in &mut history.samples[..before_the_end] {
             (sample.nodes.iter_mut().flatten()).for_each(|node| node.vector.clear());
@@ -75,7 +75,7 @@ fn a_counted_message_loss_is_allowed() {
         (0, 1, 19_000..20_000, false),
     ] {
         let mut history = real_history();
-        history.heard.remove(2);
+        history.events.remove(2);
         let peer = history.processes[of].origin;
         let count = |history: &mut History, from: u64| {
             let samples = history.samples.iter_mut().filter(|sample| sample.at > from);
@@ -90,7 +90,7 @@ fn a_counted_message_loss_is_allowed() {
             passes,
             "by {by} for {of} in {between:?}"
         );
-        history.heard.remove(2);
+        history.events.remove(2);
         assert!(
             !topics::check(&history).is_kept(),
             "one counted drop explains only one loss"
@@ -105,15 +105,15 @@ fn a_counted_message_loss_is_allowed() {
     }
 
     let mut history = real_history();
-    history.heard[2].event = Event::Gap { missed: Some(1) };
+    history.events[2].event = Event::Gap { missed: Some(1) };
     assert!(topics::check(&history).is_kept());
-    history.heard.remove(5);
+    history.events.remove(5);
     assert!(
         !topics::check(&history).is_kept(),
         "a gap does not explain later losses"
     );
-    history.heard.remove(3);
-    history.heard[2].event = Event::Gap { missed: Some(3) };
+    history.events.remove(3);
+    history.events[2].event = Event::Gap { missed: Some(3) };
     assert!(!topics::check(&history).is_kept(), "nor does a larger gap");
 }
 
@@ -126,7 +126,7 @@ type Disconnect = fn(&mut NodeSample, Origin);
 /// A falsified history: the message from n0 to n1 at 15.2 s was lost without being counted.
 fn history_with_lost_message() -> History {
     let mut history = real_history();
-    history.heard.remove(2);
+    history.events.remove(2);
     history
 }
 
@@ -225,7 +225,7 @@ fn faults_of_a_third_node_do_not_excuse_a_lost_message() {
             topics::check(&history).is_kept(),
             "no loss, while the third node {description}"
         );
-        history.heard.remove(2);
+        history.events.remove(2);
         assert!(
             !topics::check(&history).is_kept(),
             "an uncounted loss, while the third node {description}"
@@ -387,7 +387,7 @@ fn a_message_may_wait_for_the_writes_of_an_unreachable_third_node() {
 /// A subscriber stops reading at 16.5 s and never resumes. Its process dies at 25.5 s.
 fn history_with_unread_message() -> History {
     let mut history = real_history();
-    let process = history.heard[0].process;
+    let process = history.events[0].process;
     history
         .processes
         .iter_mut()
@@ -395,7 +395,7 @@ fn history_with_unread_message() -> History {
         .unwrap()
         .until = Some((25_500, ProcessEnd::Died));
     history
-        .heard
+        .events
         .retain(|received| received.at < 16_500 || received.topic != "news");
     history
 }
@@ -405,11 +405,11 @@ fn history_with_unread_message() -> History {
 fn messages_unread_when_a_process_dies_are_not_counted_as_missed() {
     let mut history = history_with_unread_message();
     history
-        .asked
+        .requests
         .retain(|request| request.ask != ClientRequest::Listen);
     assert!(topics::check(&history).is_kept());
     let stop_reading = history
-        .asked
+        .requests
         .iter_mut()
         .find(|request| request.ask == ClientRequest::Dawdle)
         .unwrap();
@@ -419,7 +419,7 @@ fn messages_unread_when_a_process_dies_are_not_counted_as_missed() {
         "the client stopped reading only on another process"
     );
     history
-        .asked
+        .requests
         .retain(|request| request.ask != ClientRequest::Dawdle);
     assert!(!topics::check(&history).is_kept());
 }
@@ -439,7 +439,7 @@ fn messages_unread_by_a_process_paused_until_its_death_are_not_missed() {
     ] {
         let mut history = history_with_unread_message();
         history
-            .asked
+            .requests
             .iter_mut()
             .find(|request| request.ask == ClientRequest::Listen)
             .unwrap()
@@ -464,13 +464,13 @@ fn messages_unread_by_a_process_paused_until_its_death_are_not_missed() {
 fn watchers_and_presence_trackers_must_match_the_stored_state() {
     let check = watchers::check;
     assert_rejects(check, "but the node shows", |history| {
-        history.copied[0].known = KeyContents::Missing;
+        history.copies[0].known = KeyContents::Missing;
     });
     assert_rejects(check, "but the node shows", |history| {
         set_final_value(history, "set", |visible| *visible = KeyContents::Missing);
     });
     assert_rejects(check, "an inconsistent change", |history| {
-        history.copied[0].misfit = Some((9_000, "a change".to_owned()));
+        history.copies[0].misfit = Some((9_000, "a change".to_owned()));
     });
     let key = "headcount:presence:room";
     assert_rejects(check, "the tracked sessions are", |history| {
@@ -478,10 +478,10 @@ fn watchers_and_presence_trackers_must_match_the_stored_state() {
     });
     assert_rejects(check, "the tracked sessions are", |history| {
         let is_untrack = |request: &RequestRecord| request.ask == ClientRequest::Untrack;
-        history.asked.retain(|request| !is_untrack(request));
+        history.requests.retain(|request| !is_untrack(request));
     });
     assert_rejects(leaks::check, "watches is", |history| {
-        drop(history.copied.pop());
+        drop(history.copies.pop());
     });
 }
 
@@ -490,7 +490,7 @@ fn watchers_and_presence_trackers_must_match_the_stored_state() {
 fn a_pattern_subscription_must_deliver_matching_messages_with_its_pattern() {
     fn by_pattern(history: &mut History) -> &mut ReceivedEvent {
         history
-            .heard
+            .events
             .iter_mut()
             .find(|received| received.is_pattern)
             .unwrap()
@@ -510,16 +510,16 @@ fn a_pattern_subscription_must_deliver_matching_messages_with_its_pattern() {
     assert_rejects(topics::check, "missed `PUBLISH olds second`", |history| {
         let is_second = |received: &&ReceivedEvent| matches!(&received.event, Event::Message { payload, .. } if payload == "second");
         let index = history
-            .heard
+            .events
             .iter()
             .position(|received| is_second(&received))
             .unwrap();
-        history.heard.remove(index);
+        history.events.remove(index);
     });
     // After the pattern is unsubscribed, its messages are no longer due.
     let mut history = real_history();
     let mut end = history
-        .asked
+        .requests
         .iter()
         .find(|request| matches!(request.ask, ClientRequest::SubscribePattern { .. }))
         .unwrap()
@@ -530,8 +530,8 @@ fn a_pattern_subscription_must_deliver_matching_messages_with_its_pattern() {
         },
         15_000,
     );
-    history.asked.push(end);
-    history.heard.retain(|received| !received.is_pattern);
+    history.requests.push(end);
+    history.events.retain(|received| !received.is_pattern);
     assert!(
         topics::check(&history).is_kept(),
         "{:?}",
@@ -546,9 +546,9 @@ fn a_track_request_that_never_started_does_not_end_a_presence() {
     for (begun, passes) in [(None, true), (Some(50_000), false)] {
         let mut history = real_history();
         let tracks = |request: &&RequestRecord| matches!(request.ask, ClientRequest::Track { .. });
-        let mut again = history.asked.iter().find(tracks).unwrap().clone();
+        let mut again = history.requests.iter().find(tracks).unwrap().clone();
         (again.at, again.begun, again.wrote, again.answer) = (50_000, begun, None, None);
-        history.asked.push(again);
+        history.requests.push(again);
         assert_eq!(watchers::check(&history).is_kept(), passes, "{begun:?}");
     }
 }

@@ -80,18 +80,18 @@ fn assert_rejects(
 impl PartialEq for History {
     fn eq(&self, other: &Self) -> bool {
         (
-            &self.asked,
-            &self.heard,
-            &self.copied,
+            &self.requests,
+            &self.events,
+            &self.copies,
             &self.processes,
-            &self.readied,
+            &self.ready_records,
             &self.samples,
         ) == (
-            &other.asked,
-            &other.heard,
-            &other.copied,
+            &other.requests,
+            &other.events,
+            &other.copies,
             &other.processes,
-            &other.readied,
+            &other.ready_records,
             &other.samples,
         ) && self.plan == other.plan
     }
@@ -121,7 +121,7 @@ fn recovery_samples(
 
 fn find_request<'a>(history: &'a mut History, command: &str) -> &'a mut RequestRecord {
     let is_match = |request: &&mut RequestRecord| matches!(&request.ask, ClientRequest::Command { words: of, .. } if of == command);
-    history.asked.iter_mut().find(is_match).unwrap()
+    history.requests.iter_mut().find(is_match).unwrap()
 }
 
 fn set_reply(history: &mut History, command: &str, reply: Reply) {

@@ -91,7 +91,7 @@ fn an_earlier_removal_does_not_excuse_a_missing_entry() {
         };
         (removal.at, removal.begun, removal.answer) =
             (begun, Some(begun), Some((begun, Ok(Reply::Integer(1)))));
-        history.asked.push(removal);
+        history.requests.push(removal);
         members_mut(final_node_mut(history, 0), "own").retain(|member| member != "alive");
     };
     assert_rejects(false_death::check, "alive", |history| {
@@ -113,7 +113,7 @@ fn a_member_with_two_owners_must_be_visible_while_either_lives() {
     let mut history = real_history();
     forget(&mut history);
     let is_of_node = |request: &&mut RequestRecord| matches!(&request.ask, ClientRequest::Command { via: HandleKind::Node, words } if words == "SADD own both");
-    history.asked.iter_mut().find(is_of_node).unwrap().wrote = None;
+    history.requests.iter_mut().find(is_of_node).unwrap().wrote = None;
     assert!(false_death::check(&history).is_kept());
 }
 

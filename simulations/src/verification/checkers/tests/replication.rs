@@ -108,9 +108,9 @@ fn a_ready_node_must_have_the_data_of_a_peer() {
     assert_rejects(joining::check, "less than any other node had", |history| {
         let origin = history.processes.last().unwrap().origin;
         let joiner = history
-            .readied
+            .ready_records
             .iter_mut()
-            .find(|readied| readied.origin == origin);
+            .find(|record| record.origin == origin);
         joiner.unwrap().knew.clear();
     });
 }
@@ -147,9 +147,9 @@ fn a_restarted_seed_must_load_the_data_of_survivors_that_know_it() {
             .unwrap()
             .origin;
         history
-            .readied
+            .ready_records
             .iter_mut()
-            .find(|readied| readied.origin == origin)
+            .find(|record| record.origin == origin)
             .unwrap()
             .knew
             .clear();
@@ -259,7 +259,7 @@ fn a_ready_node_must_have_the_data_of_a_peer_when_it_serves_a_read() {
         };
         let mut request = RequestRecord::of_nobody(20, joiner.node, &action, joiner.from + 1);
         (request.process, request.ready) = (Some(joiner.origin), ready);
-        history.asked.push(request);
+        history.requests.push(request);
     };
     assert_rejects(
         joining::check,

@@ -35,7 +35,7 @@ fn an_unsubscribe_cancelled_before_it_starts_keeps_the_subscription() {
         move |history: &mut History| {
             let is_subscribe =
                 |request: &&RequestRecord| matches!(request.ask, ClientRequest::Subscribe { .. });
-            let mut later = history.asked.iter().rfind(is_subscribe).unwrap().clone();
+            let mut later = history.requests.iter().rfind(is_subscribe).unwrap().clone();
             let ClientRequest::Subscribe { topic } = later.ask else {
                 unreachable!()
             };
@@ -46,7 +46,7 @@ fn an_unsubscribe_cancelled_before_it_starts_keeps_the_subscription() {
                 begun,
                 Some(now + 1),
             );
-            history.asked.push(later);
+            history.requests.push(later);
         }
     };
     let mut history = real_history();
@@ -93,8 +93,8 @@ fn exceeding_a_gauge_or_backlog_limit_is_a_violation() {
     });
     assert_rejects(limits::check, "over the limit of 1", |history| {
         history.plan.settings.subscriber_queue = 1;
-        let again = history.heard.last().unwrap().clone();
-        history.heard.push(again);
+        let again = history.events.last().unwrap().clone();
+        history.events.push(again);
     });
     assert_rejects(limits::check, "subscriptions", |history| {
         history.plan.settings.max_subscriptions = 0;
@@ -129,7 +129,7 @@ fn exceeding_a_limit_on_pending_work_or_memory_is_a_violation() {
     assert_rejects(
         limits::check,
         "atomic commands pending, over the limit of 0",
-        |history| history.plan.settings.set_max_atomic_calls(0),
+        |history| history.plan.settings.max_atomic_calls = 0,
     );
 }
 

@@ -28,7 +28,7 @@ fn a_lock_with_a_ttl_has_one_holder_until_it_expires() {
 fn a_key_with_a_ttl_must_be_visible_exactly_until_its_deadline() {
     let reads = |history: &mut History, reply: Reply| {
         let reads = history
-            .asked
+            .requests
             .iter_mut()
             .filter(|request| matches!(&request.ask, ClientRequest::Command { words, .. } if words == "GET brief"));
         reads.for_each(|request| request.answer.as_mut().unwrap().1 = Ok(reply.clone()));
@@ -93,7 +93,7 @@ fn clock_skew_excuses_only_anomalies_near_the_time_of_the_skew() {
     set_clock(&mut history, 9_500, 1, -10_000);
     assert!(expiry::check(&history).is_kept());
     let reads = history
-        .asked
+        .requests
         .iter_mut()
         .filter(|request| request.ask.to_string() == "GET brief");
     reads.for_each(|read| read.answer.as_mut().unwrap().1 = Ok(Reply::Bulk("v".into())));

@@ -13,7 +13,7 @@ fn waiting_for_an_unreachable_node_is_a_violation() {
     let mut history = play(&plan, &mut CoreWorld::of(&plan));
     let verdict = unreachable::check(&history);
     assert!(verdict.is_kept() && verdict.judged > 10, "{verdict:?}");
-    for request in &mut history.asked {
+    for request in &mut history.requests {
         if let Some((at, _)) = &mut request.answer {
             *at += 3_000;
         }

@@ -72,7 +72,7 @@ fn with_stale_read(history: &History, key: &str, node: usize) -> History {
         words: format!("GET {key}"),
     };
     let request = history
-        .asked
+        .requests
         .iter_mut()
         .find(|request| request.node == node && request.ask == read)
         .unwrap();

@@ -55,7 +55,7 @@ pub(crate) fn check(history: &History) -> Verdict {
     let stability = Stability::new(history);
     let mut keys: BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> = BTreeMap::new();
     for request in history
-        .asked
+        .requests
         .iter()
         .filter(|request| request.begun.is_some())
     {

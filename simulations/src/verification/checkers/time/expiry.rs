@@ -38,7 +38,7 @@ pub(crate) fn check(history: &History) -> Verdict {
     let true_until = wrong_clock::true_time_until(history);
     let mut keys: BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> = BTreeMap::new();
     for request in history
-        .asked
+        .requests
         .iter()
         .filter(|request| request.begun.is_some())
     {

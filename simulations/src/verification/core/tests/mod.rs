@@ -42,7 +42,7 @@ impl CoreWorld {
 
     fn running(&self) -> Vec<NodeProbe> {
         (0..self.machines.len())
-            .filter_map(|node| self.look(node))
+            .filter_map(|node| self.probe(node))
             .collect()
     }
 
@@ -76,7 +76,7 @@ impl CoreWorld {
 
     fn state_of(&self, node: usize, other: usize) -> Option<MemberState> {
         let name = format!("n{other}");
-        let status = self.look(node)?;
+        let status = self.probe(node)?;
         status
             .members
             .iter()
@@ -91,7 +91,7 @@ impl CoreWorld {
     ) -> Rc<RefCell<Option<T>>> {
         let result = Rc::new(RefCell::new(None));
         let slot = Rc::clone(&result);
-        let presence = self.look(node).unwrap().presence;
+        let presence = self.probe(node).unwrap().presence;
         let accepted = self.run(
             node,
             Box::pin(async move {
@@ -209,7 +209,7 @@ fn all_peers_learn_of_a_graceful_leave_immediately() {
             .all(|node| world.state_of(node, 2).is_none())
     });
     assert!(took <= 200, "{took} ms");
-    assert!(world.look(2).is_none());
+    assert!(world.probe(2).is_none());
     assert_eq!(world.fault_count(FaultKind::Leave), 1);
 }
 
@@ -222,7 +222,7 @@ fn both_sides_of_a_partition_accept_writes_and_converge_after_it_heals() {
             && world.state_of(3, 0) == Some(MemberState::Down)
     });
     world.run_for(5_000);
-    assert!(world.look(0).unwrap().linked.len() == 1);
+    assert!(world.probe(0).unwrap().linked.len() == 1);
     world.sadd(0, "lobby", "alice");
     world.sadd(4, "lobby", "bob");
     world.run_for(1_000);
@@ -239,12 +239,12 @@ fn a_link_cut_in_one_direction_times_out_and_reconnects() {
     let mut world = world(3);
     world.inject(&cut(0, 1));
     world.until("the link times out", 6_000, |world| {
-        world.look(1).unwrap().linked.len() == 1
+        world.probe(1).unwrap().linked.len() == 1
     });
     world.sadd(0, "lobby", "alice");
     world.until("the write arrives through the third node", 3_000, |world| {
         world
-            .look(1)
+            .probe(1)
             .unwrap()
             .presence
             .shared()
@@ -265,9 +265,9 @@ fn a_paused_process_catches_up_and_reincarnates_if_it_was_declared_gone() {
             ..Settings::default()
         },
     ));
-    let before = world.look(0).unwrap().me;
+    let before = world.probe(0).unwrap().me;
     world.inject(&Fault::Pause { node: 0 });
-    assert!(world.look(0).unwrap().paused);
+    assert!(world.probe(0).unwrap().paused);
     world.sadd(1, "lobby", "alice");
     world.run_for(1_000);
     world.inject(&Fault::Resume { node: 0 });
@@ -279,7 +279,7 @@ fn a_paused_process_catches_up_and_reincarnates_if_it_was_declared_gone() {
     });
     world.inject(&Fault::Resume { node: 0 });
     world.settle();
-    let after = world.look(0).unwrap().me;
+    let after = world.probe(0).unwrap().me;
     assert!(after.incarnation > before.incarnation);
     assert_eq!(
         (
@@ -294,14 +294,14 @@ fn a_paused_process_catches_up_and_reincarnates_if_it_was_declared_gone() {
 fn a_restarted_process_replaces_its_predecessor_and_catches_up() {
     let mut world = world(3);
     world.sadd(0, "lobby", "alice");
-    let before = world.look(0).unwrap().me;
+    let before = world.probe(0).unwrap().me;
     world.inject(&Fault::PowerOff { node: 0 });
     world.inject(&Fault::PowerOff { node: 0 });
-    assert!(world.look(0).is_none());
+    assert!(world.probe(0).is_none());
     world.run_for(500);
     world.inject(&Fault::Start { node: 0 });
     world.settle();
-    assert!(world.look(0).unwrap().me.incarnation > before.incarnation);
+    assert!(world.probe(0).unwrap().me.incarnation > before.incarnation);
     assert_eq!(world.scard(0, "lobby"), 1);
     assert_eq!(world.fault_count(FaultKind::PowerOff), 1);
     assert_eq!(world.fault_count(FaultKind::Start), 1);
@@ -310,7 +310,7 @@ fn a_restarted_process_replaces_its_predecessor_and_catches_up() {
 #[test]
 fn incarnations_increase_even_if_the_clock_is_set_back_across_a_restart() {
     let mut world = world(3);
-    let before = world.look(1).unwrap().me;
+    let before = world.probe(1).unwrap().me;
     world.inject(&Fault::Crash { node: 1 });
     world.inject(&Fault::SetClock {
         node: 1,
@@ -318,7 +318,7 @@ fn incarnations_increase_even_if_the_clock_is_set_back_across_a_restart() {
     });
     world.inject(&Fault::Start { node: 1 });
     world.settle();
-    assert!(world.look(1).unwrap().me.incarnation > before.incarnation);
+    assert!(world.probe(1).unwrap().me.incarnation > before.incarnation);
     assert_eq!(world.fault_count(FaultKind::SetClock), 1);
 }
 
@@ -430,7 +430,7 @@ fn a_bandwidth_limit_builds_a_backlog_that_drains_once_it_is_removed() {
     });
     assert!(unacknowledged > 1_000, "{unacknowledged}");
     assert_eq!(
-        world.look(0).unwrap().linked.len(),
+        world.probe(0).unwrap().linked.len(),
         1,
         "the link stays up while bytes arrive"
     );
@@ -461,7 +461,7 @@ fn throttled_data_arrives_soon_after_the_bandwidth_limit_is_removed() {
         ends(&mut world);
         world.until("it arrives in order", 100, |world| {
             world
-                .look(1)
+                .probe(1)
                 .unwrap()
                 .presence
                 .shared()
@@ -499,7 +499,7 @@ fn a_joiner_loads_a_snapshot_and_retries_if_the_transfer_breaks() {
         world.settle();
         assert_eq!(world.fault_count(FaultKind::BreakSnapshot) > 0, breaks);
         let loaded = world
-            .look(2)
+            .probe(2)
             .unwrap()
             .presence
             .shared()
@@ -569,7 +569,7 @@ fn run_scenario(scenario: &Scenario, seed: u64) -> (CoreWorld, u64) {
 #[test]
 #[ignore = "slow"]
 fn every_scenario_converges() {
-    for scenario in scenarios::all() {
+    for scenario in scenarios::ALL {
         let (world, _) = run_scenario(scenario, 1);
         assert!(world.is_settled(), "{}: {world:?}", scenario.name);
     }

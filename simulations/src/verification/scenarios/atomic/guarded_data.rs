@@ -12,7 +12,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 fn generate(builder: &mut PlanBuilder) {
-    if builder.dice.percent(40) {
+    if builder.rng.percent(40) {
         builder.settings.home_requires = HomeRequires::Majority;
     }
     builder.settings.latency_ms = (1, 2);
@@ -30,9 +30,9 @@ fn generate(builder: &mut PlanBuilder) {
         builder.make_links_unequal(at);
     }
     for at in builder.moments(40_000, 60_000, 120_000) {
-        let node = builder.dice.index(builder.nodes);
-        let until = at + builder.dice.spread(500, 10_000);
-        if builder.dice.percent(50) {
+        let node = builder.rng.index(builder.nodes);
+        let until = at + builder.rng.spread(500, 10_000);
+        if builder.rng.percent(50) {
             builder.restart(at, until, node);
         } else {
             builder.redeploy(at, until, node);

@@ -16,7 +16,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const FIRST_RACER: u32 = 900;
 
 fn generate(builder: &mut PlanBuilder) {
-    if builder.dice.percent(50) {
+    if builder.rng.percent(50) {
         builder.settings.home_requires = HomeRequires::Majority;
     }
     Workload::of(
@@ -47,14 +47,14 @@ fn generate(builder: &mut PlanBuilder) {
         };
         for node in 0..builder.nodes {
             let (via, args) = args(node);
-            let at = at + builder.dice.below(3);
+            let at = at + builder.rng.below(3);
             builder.command(at, FIRST_RACER + node as u32, node, via, args);
         }
     }
     for at in builder.moments(20_000, 20_000, 60_000) {
-        let node = builder.dice.index(builder.nodes);
-        let until = at + builder.dice.spread(500, 20_000);
-        match builder.dice.below(4) {
+        let node = builder.rng.index(builder.nodes);
+        let until = at + builder.rng.spread(500, 20_000);
+        match builder.rng.below(4) {
             0 => builder.restart(at, until, node),
             1 => builder.redeploy(at, until, node),
             2 => builder.pause(at, until, node),

@@ -19,11 +19,11 @@ const CALL_INTERVAL_MS: u64 = 3;
 const SLOW_LATENCY_MS: (u32, u32) = (20, 40);
 
 fn generate(builder: &mut PlanBuilder) {
-    if builder.dice.percent(25) {
+    if builder.rng.percent(25) {
         builder.settings.home_requires = HomeRequires::Majority;
     }
     for (burst, at) in builder.moments(8_000, 5_000, 8_000).into_iter().enumerate() {
-        let nodes = builder.dice.shuffled(builder.nodes);
+        let nodes = builder.rng.shuffled(builder.nodes);
         let (caller, leaving) = (nodes[0], nodes[1]);
         let usual = builder.settings.latency_ms;
         for &to in &nodes[2..] {

@@ -29,16 +29,16 @@ const POPPERS_PER_NODE: usize = 60;
 fn generate(builder: &mut PlanBuilder) {
     // With a majority, the guarantees of atomic commands hold at all times.
     builder.settings.home_requires = HomeRequires::Majority;
-    builder.settings.latency_ms = builder.dice.one(&[(1, 10), (20, 60)]);
+    builder.settings.latency_ms = builder.rng.one(&[(1, 10), (20, 60)]);
     Workload::of(2_000, &[(Activity::Entries, 1)]).draw(builder);
-    let has_crashes = builder.dice.percent(30);
+    let has_crashes = builder.rng.percent(30);
     let mut poppers = vec![0; builder.nodes];
     for (turn, at) in builder
         .moments(6_000, 12_000, 18_000)
         .into_iter()
         .enumerate()
     {
-        let order = builder.dice.shuffled(builder.nodes);
+        let order = builder.rng.shuffled(builder.nodes);
         let (home, next, others) = (order[0], order[1], &order[2..]);
         let queue = find_queue(home, next, builder.nodes);
         let client = (FIRST_POPPER + POPPERS_PER_NODE * next) as u32;
@@ -52,22 +52,22 @@ fn generate(builder: &mut PlanBuilder) {
 
         // Callers either wait, and get replies from both home nodes just after the next one takes
         // over, or have cancelled by then.
-        let callers_wait = builder.dice.percent(50);
+        let callers_wait = builder.rng.percent(50);
         let until = at
             + if callers_wait {
-                builder.dice.between(3_100, 4_300)
+                builder.rng.between(3_100, 4_300)
             } else {
-                builder.dice.between(4_000, 6_500)
+                builder.rng.between(4_000, 6_500)
             };
-        let later = until + builder.dice.between(800, 2_000);
+        let later = until + builder.rng.between(800, 2_000);
         builder.silence(at, until, &[home], others);
         builder.silence(at, later, &[home], &[next]);
         // If callers wait, the next home's pops are confirmed late. Otherwise the old home's pops
         // arrive while it is still marked Down, and reach the next home late.
         let (slow, slow_back) = if callers_wait { (500, 300) } else { (30, 350) };
         let (slow, slow_back) = (
-            builder.dice.between(10, slow) as u32,
-            builder.dice.between(10, slow_back) as u32,
+            builder.rng.between(10, slow) as u32,
+            builder.rng.between(10, slow_back) as u32,
         );
         let (min_ms, max_ms) = builder.settings.latency_ms;
         for &other in others {
@@ -114,9 +114,9 @@ fn generate(builder: &mut PlanBuilder) {
                 max_ms,
             });
         }
-        if has_crashes && builder.dice.percent(50) {
-            let dies = until + builder.dice.between(50, 1_200);
-            let starts = dies + builder.dice.between(20, 200);
+        if has_crashes && builder.rng.percent(50) {
+            let dies = until + builder.rng.between(50, 1_200);
+            let starts = dies + builder.rng.between(20, 200);
             builder.restart(dies, starts, next);
         }
 
@@ -130,7 +130,7 @@ fn generate(builder: &mut PlanBuilder) {
             timeout_ms,
         );
         // Pop at the next home node.
-        if builder.dice.percent(30) {
+        if builder.rng.percent(30) {
             add_pops(builder, &mut poppers, &queue, (at + 3_000, until), 4_000);
         }
         // Pop while the next home node hands the key back.
@@ -149,15 +149,15 @@ fn add_pops(
     timeout_ms: u64,
 ) {
     for (node, last) in poppers.iter_mut().enumerate() {
-        if builder.dice.percent(40) {
+        if builder.rng.percent(40) {
             continue;
         }
         let popper = 1 + *last % (POPPERS_PER_NODE - 1);
         *last += 1;
         let client = (FIRST_POPPER + POPPERS_PER_NODE * node + popper) as u32;
         let (at, timeout_ms) = (
-            builder.dice.between(from, to),
-            builder.dice.between(timeout_ms / 4, timeout_ms),
+            builder.rng.between(from, to),
+            builder.rng.between(timeout_ms / 4, timeout_ms),
         );
         builder.command(
             at,

@@ -17,7 +17,7 @@ pub(crate) fn add_races(builder: &mut PlanBuilder) {
         let (turn, counter) = (race as u64 % RACERS_PER_NODE, race as u64 % COUNTERS);
         for node in 0..builder.nodes {
             let client = (FIRST_RACER + node as u64 * RACERS_PER_NODE + turn) as u32;
-            let at = at + builder.dice.below(100);
+            let at = at + builder.rng.below(100);
             if race % 3 == 0 {
                 builder.command(
                     at,

@@ -21,7 +21,7 @@ const SEED_NODES: usize = 3;
 
 fn generate(builder: &mut PlanBuilder) {
     builder.settings.home_requires = HomeRequires::Majority;
-    builder.settings.grace_ms = builder.dice.one(&[10_000, 60_000]);
+    builder.settings.grace_ms = builder.rng.one(&[10_000, 60_000]);
     Workload::of(
         500,
         &[
@@ -32,7 +32,7 @@ fn generate(builder: &mut PlanBuilder) {
     )
     .draw(builder);
     for at in builder.moments(3_000, 200, 800) {
-        let node = builder.dice.index(builder.nodes);
+        let node = builder.rng.index(builder.nodes);
         builder.command(
             at,
             FIRST_CLIENT + node as u32,
@@ -42,17 +42,17 @@ fn generate(builder: &mut PlanBuilder) {
         );
     }
     for at in builder.moments(12_000, 70_000, 120_000) {
-        let stale = builder.dice.index(builder.nodes.min(SEED_NODES));
-        let mut others = builder.dice.shuffled(builder.nodes);
+        let stale = builder.rng.index(builder.nodes.min(SEED_NODES));
+        let mut others = builder.rng.shuffled(builder.nodes);
         others.retain(|node| *node != stale);
         let (restarted, paused) = others.split_at(builder.nodes / 2);
-        let crash_at = at + builder.dice.between(6_000, 12_000);
-        let resume_at = crash_at + builder.dice.between(15_000, 30_000);
+        let crash_at = at + builder.rng.between(6_000, 12_000);
+        let resume_at = crash_at + builder.rng.between(15_000, 30_000);
         builder.partition(at, crash_at + 100, &[stale], restarted);
         builder.partition(at, resume_at, &[stale], paused);
         for &node in restarted {
             builder.fault(crash_at, Fault::Crash { node });
-            let start_at = crash_at + builder.dice.between(200, 3_000);
+            let start_at = crash_at + builder.rng.between(200, 3_000);
             builder.fault(start_at, Fault::Start { node });
         }
         for &node in paused {

@@ -17,21 +17,21 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 fn generate(builder: &mut PlanBuilder) {
     // With a majority, the guarantees of atomic commands hold at all times.
     builder.settings.home_requires = HomeRequires::Majority;
-    builder.settings.latency_ms = builder.dice.one(&[(1, 10), (20, 60)]);
+    builder.settings.latency_ms = builder.rng.one(&[(1, 10), (20, 60)]);
     Workload::of(1_000, &[(Activity::Entries, 2), (Activity::Owned, 1)]).draw(builder);
     // The guarantees of atomic commands do not depend on wall clocks.
-    if builder.dice.percent(50) {
+    if builder.rng.percent(50) {
         builder.set_all_clocks(10_000);
     }
     for at in builder.moments(6_000, 10_000, 20_000) {
-        let isolated = builder.dice.index(builder.nodes);
+        let isolated = builder.rng.index(builder.nodes);
         let others: Vec<usize> = (0..builder.nodes)
             .filter(|node| *node != isolated)
             .collect();
         // Some cuts last until links and members time out, and others only until lease grants
         // expire.
-        let until = at + builder.dice.spread(800, 9_000);
-        match builder.dice.below(4) {
+        let until = at + builder.rng.spread(800, 9_000);
+        match builder.rng.below(4) {
             0 | 1 => builder.partition(at, until, &[isolated], &others),
             2 => builder.silence(at, until, &[isolated], &others),
             _ => builder.silence(at, until, &others, &[isolated]),

@@ -13,11 +13,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 fn generate(builder: &mut PlanBuilder) {
     Workload::of_everything(400).draw(builder);
-    let order = builder.dice.shuffled(builder.nodes);
+    let order = builder.rng.shuffled(builder.nodes);
     let (a, b) = (order[0], order[1]);
     for at in builder.moments(5_000, 700, 12_000) {
         builder.between(at, a, b, |from, to| Fault::Cut { from, to });
-        let until = at + builder.dice.spread(100, 8_000);
+        let until = at + builder.rng.spread(100, 8_000);
         builder.between(until, a, b, |from, to| Fault::Mend { from, to });
     }
 }

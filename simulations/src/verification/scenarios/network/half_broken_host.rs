@@ -20,15 +20,15 @@ fn generate(builder: &mut PlanBuilder) {
     ];
     Workload::of(200, &mix).draw(builder);
     for at in builder.moments(8_000, 40_000, 70_000) {
-        let host = builder.dice.index(builder.nodes);
-        let until = at + builder.dice.between(12_000, 30_000);
-        if builder.dice.percent(20) {
+        let host = builder.rng.index(builder.nodes);
+        let until = at + builder.rng.between(12_000, 30_000);
+        if builder.rng.percent(20) {
             builder.pause(at, until, host);
         } else {
             builder.block(at, until, host);
         }
     }
-    if builder.dice.percent(30) {
+    if builder.rng.percent(30) {
         builder.set_all_clocks(60_000);
     }
 }

@@ -20,17 +20,17 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 fn generate(builder: &mut PlanBuilder) {
     // With a majority, the guarantees of atomic commands hold at all times.
     builder.settings.home_requires = HomeRequires::Majority;
-    builder.settings.latency_ms = builder.dice.one(&[(1, 10), (20, 60)]);
+    builder.settings.latency_ms = builder.rng.one(&[(1, 10), (20, 60)]);
     Workload::of(1_000, &[(Activity::Entries, 2), (Activity::Owned, 1)]).draw(builder);
     for at in builder.moments(6_000, 9_000, 15_000) {
-        let order = builder.dice.shuffled(builder.nodes);
+        let order = builder.rng.shuffled(builder.nodes);
         let (muted, late, others) = (order[0], order[1], &order[2..]);
-        let until = at + builder.dice.between(3_500, 6_000);
+        let until = at + builder.rng.between(3_500, 6_000);
         builder.silence(at, until, &[muted], others);
-        let later = until + builder.dice.between(500, 2_500);
+        let later = until + builder.rng.between(500, 2_500);
         builder.silence(at, later, &[muted], &[late]);
         // Delay the late peer's writes on their way to the muted node.
-        let delay_ms = builder.dice.between(100, 900) as u32;
+        let delay_ms = builder.rng.between(100, 900) as u32;
         builder.fault(
             at,
             Fault::Delay {
@@ -41,7 +41,7 @@ fn generate(builder: &mut PlanBuilder) {
             },
         );
         // Also delay the other nodes' traffic to the late peer.
-        let delay_ms = builder.dice.between(1, 300) as u32;
+        let delay_ms = builder.rng.between(1, 300) as u32;
         for &other in others {
             builder.fault(
                 at,

@@ -16,7 +16,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const FIRST_RACER: u32 = 900;
 
 fn generate(builder: &mut PlanBuilder) {
-    builder.settings.oplog_bytes = builder.dice.spread(1_024, 16_384) as usize;
+    builder.settings.oplog_bytes = builder.rng.spread(1_024, 16_384) as usize;
     let mix = [
         (Activity::Clashes, 2),
         (Activity::Owned, 2),
@@ -33,7 +33,7 @@ fn generate(builder: &mut PlanBuilder) {
     for (race, at) in builder.moments(3_000, 200, 1_500).into_iter().enumerate() {
         for node in 0..builder.nodes {
             let client = FIRST_RACER + node as u32;
-            let args = match builder.dice.below(20) {
+            let args = match builder.rng.below(20) {
                 0..=2 => format!("SET val:0 {client}.{race}"),
                 3 => "DEL val:0".to_owned(),
                 4 | 5 => format!("HSET hash:0 m0 {client}.{race}"),
@@ -44,17 +44,17 @@ fn generate(builder: &mut PlanBuilder) {
                 13 => "DEL count:0".to_owned(),
                 14 => format!("RPUSH list:0 {client}.{race}"),
                 15 => "DEL list:0".to_owned(),
-                16..=18 => format!("SADD set:0 m{}", builder.dice.below(3)),
-                _ => format!("SREM set:0 m{}", builder.dice.below(3)),
+                16..=18 => format!("SADD set:0 m{}", builder.rng.below(3)),
+                _ => format!("SREM set:0 m{}", builder.rng.below(3)),
             };
             builder.command(at, client, node, HandleKind::Shared, args);
         }
     }
     for at in builder.moments(5_000, 500, 5_000) {
-        let order = builder.dice.shuffled(builder.nodes);
+        let order = builder.rng.shuffled(builder.nodes);
         let (from, to) = (order[0], order[1]);
-        let until = at + builder.dice.spread(500, 10_000);
-        if builder.dice.percent(50) {
+        let until = at + builder.rng.spread(500, 10_000);
+        if builder.rng.percent(50) {
             builder.between(at, from, to, |from, to| Fault::Cut { from, to });
             builder.between(until, from, to, |from, to| Fault::Mend { from, to });
         } else {
@@ -63,8 +63,8 @@ fn generate(builder: &mut PlanBuilder) {
         }
     }
     for at in builder.moments(20_000, 20_000, 60_000) {
-        let node = builder.dice.index(builder.nodes);
-        let until = at + builder.dice.spread(200, 5_000);
+        let node = builder.rng.index(builder.nodes);
+        let until = at + builder.rng.spread(200, 5_000);
         builder.restart(at, until, node);
     }
 }

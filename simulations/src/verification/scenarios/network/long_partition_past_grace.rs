@@ -12,7 +12,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 fn generate(builder: &mut PlanBuilder) {
-    builder.settings.grace_ms = builder.dice.between(3_000, 15_000);
+    builder.settings.grace_ms = builder.rng.between(3_000, 15_000);
     let mix = [
         (Activity::Entries, 4),
         (Activity::Owned, 4),
@@ -24,8 +24,8 @@ fn generate(builder: &mut PlanBuilder) {
     let mut at = 10_000;
     while at < builder.storm_ms {
         let (one, other) = builder.parts();
-        let until = at + 2 * builder.settings.grace_ms + builder.dice.between(10_000, 60_000);
+        let until = at + 2 * builder.settings.grace_ms + builder.rng.between(10_000, 60_000);
         builder.partition(at, until, &one, &other);
-        at = until + builder.dice.between(5_000, 40_000);
+        at = until + builder.rng.between(5_000, 40_000);
     }
 }

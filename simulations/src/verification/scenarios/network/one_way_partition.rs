@@ -14,7 +14,7 @@ fn generate(builder: &mut PlanBuilder) {
     Workload::of_everything(400).draw(builder);
     for at in builder.moments(8_000, 20_000, 60_000) {
         let (silent, others) = builder.parts();
-        let until = at + builder.dice.spread(500, 40_000);
+        let until = at + builder.rng.spread(500, 40_000);
         builder.silence(at, until, &silent, &others);
     }
 }

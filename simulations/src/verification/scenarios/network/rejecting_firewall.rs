@@ -16,14 +16,14 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 fn generate(builder: &mut PlanBuilder) {
     builder.settings.home_requires = builder
-        .dice
+        .rng
         .one(&[HomeRequires::Any, HomeRequires::Majority]);
     Workload::of(1_000, &[(Activity::Entries, 2), (Activity::Owned, 1)]).draw(builder);
     for at in builder.moments(10_000, 20_000, 35_000) {
-        let order = builder.dice.shuffled(builder.nodes);
+        let order = builder.rng.shuffled(builder.nodes);
         let (host, others) = order.split_at(1);
-        let until = at + builder.dice.spread(100, 12_000);
-        match builder.dice.below(6) {
+        let until = at + builder.rng.spread(100, 12_000);
+        match builder.rng.below(6) {
             0 => builder.block(at, until, host[0]),
             1 => builder.partition(at, until, host, &others[..1]),
             2 => builder.silence(at, until, others, host),

@@ -21,7 +21,7 @@ fn generate(builder: &mut PlanBuilder) {
     Workload::of(300, &mix).draw(builder);
     for at in builder.moments(8_000, 30_000, 90_000) {
         let (one, other) = builder.parts();
-        let until = at + builder.dice.between(2_000, 25_000);
+        let until = at + builder.rng.between(2_000, 25_000);
         builder.partition(at, until, &one, &other);
     }
 }

@@ -14,12 +14,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 fn generate(builder: &mut PlanBuilder) {
     Workload::of_everything(400).draw(builder);
     for at in builder.moments(20_000, 60_000, 120_000) {
-        let spread = builder.dice.one(&[1, 500, 5_000]);
-        let pause = builder.dice.between(1_000, 30_000);
-        for node in builder.dice.shuffled(builder.nodes) {
-            let down = at + builder.dice.below(200);
+        let spread = builder.rng.one(&[1, 500, 5_000]);
+        let pause = builder.rng.between(1_000, 30_000);
+        for node in builder.rng.shuffled(builder.nodes) {
+            let down = at + builder.rng.below(200);
             builder.fault(down, Fault::PowerOff { node });
-            let up = at + pause + builder.dice.below(spread);
+            let up = at + pause + builder.rng.below(spread);
             builder.fault(up, Fault::Start { node });
         }
     }

@@ -15,7 +15,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 fn generate(builder: &mut PlanBuilder) {
     builder.settings.home_requires = builder
-        .dice
+        .rng
         .one(&[HomeRequires::Any, HomeRequires::Majority]);
     let mix = [
         (Activity::Entries, 1),
@@ -24,11 +24,11 @@ fn generate(builder: &mut PlanBuilder) {
     ];
     Workload::of(500, &mix).draw(builder);
     for at in builder.moments(10_000, 15_000, 30_000) {
-        let victims = 1 + usize::from(builder.nodes > 4 && builder.dice.percent(30));
-        let order = builder.dice.shuffled(builder.nodes);
+        let victims = 1 + usize::from(builder.nodes > 4 && builder.rng.percent(30));
+        let order = builder.rng.shuffled(builder.nodes);
         for node in order.into_iter().take(victims) {
-            let at = at + builder.dice.below(300);
-            let until = at + builder.dice.spread(20, 8_000);
+            let at = at + builder.rng.below(300);
+            let until = at + builder.rng.spread(20, 8_000);
             builder.restart(at, until, node);
         }
     }

@@ -22,9 +22,9 @@ const READ_FOR_MS: u64 = 2_000;
 const READ_EVERY_MS: u64 = 25;
 
 fn generate(builder: &mut PlanBuilder) {
-    builder.settings.latency_ms = builder.dice.one(&[(1, 10), (5, 60), (40, 120)]);
-    if builder.dice.percent(70) {
-        builder.settings.oplog_bytes = builder.dice.spread(1_024, 8_192) as usize;
+    builder.settings.latency_ms = builder.rng.one(&[(1, 10), (5, 60), (40, 120)]);
+    if builder.rng.percent(70) {
+        builder.settings.oplog_bytes = builder.rng.spread(1_024, 8_192) as usize;
     }
     for batch in 0..ENTRIES / 100 {
         let members: Vec<String> = (0..100)
@@ -42,9 +42,9 @@ fn generate(builder: &mut PlanBuilder) {
     builder.command(1_400, LOADER, 0, HandleKind::Shared, "SADD room:1 a b c");
     Workload::of(300, &[(Activity::Entries, 3), (Activity::Owned, 1)]).draw(builder);
     for at in builder.moments(12_000, 15_000, 30_000) {
-        let node = builder.dice.index(builder.nodes);
-        let until = at + builder.dice.spread(500, 8_000);
-        if builder.dice.percent(50) {
+        let node = builder.rng.index(builder.nodes);
+        let until = at + builder.rng.spread(500, 8_000);
+        if builder.rng.percent(50) {
             builder.redeploy(at, until, node);
         } else {
             builder.restart(at, until, node);

@@ -19,12 +19,12 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const FIRST_CLIENT: u32 = 900;
 
 fn generate(builder: &mut PlanBuilder) {
-    if builder.dice.percent(75) {
+    if builder.rng.percent(75) {
         builder.settings.home_requires = HomeRequires::Majority;
     }
     Workload::of_everything(400).draw(builder);
     for at in builder.moments(3_000, 100, 500) {
-        let node = builder.dice.index(builder.nodes);
+        let node = builder.rng.index(builder.nodes);
         builder.command(
             at,
             FIRST_CLIENT + node as u32,

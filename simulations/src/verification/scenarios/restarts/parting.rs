@@ -23,7 +23,7 @@ const VALUES: u64 = 24;
 const VALUE_BYTES: usize = 256 * 1024;
 
 fn generate(builder: &mut PlanBuilder) {
-    builder.settings.latency_ms = builder.dice.one(&[(1, 10), (20, 60)]);
+    builder.settings.latency_ms = builder.rng.one(&[(1, 10), (20, 60)]);
     Workload::of(
         800,
         &[
@@ -39,8 +39,8 @@ fn generate(builder: &mut PlanBuilder) {
         .into_iter()
         .enumerate()
     {
-        let node = builder.dice.index(builder.nodes);
-        let until = at + builder.dice.between(12_000, 20_000);
+        let node = builder.rng.index(builder.nodes);
+        let until = at + builder.rng.between(12_000, 20_000);
         // Only once, to keep the plan small.
         if number == 0 {
             for count in 0..VALUES {
@@ -74,7 +74,7 @@ fn add_late_pops(builder: &mut PlanBuilder, number: usize, at: u64, node: usize)
             HandleKind::Shared,
             format!("RPUSH {key} {number}.{pop}"),
         );
-        let sent_at = at - builder.dice.below(120);
+        let sent_at = at - builder.rng.below(120);
         builder.command(
             sent_at,
             client(node, pop),

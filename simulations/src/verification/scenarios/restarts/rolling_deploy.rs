@@ -21,26 +21,26 @@ fn generate(builder: &mut PlanBuilder) {
     let mut at = 10_000;
     while at < builder.storm_ms {
         let (pace, down) = (
-            builder.dice.spread(1_000, 20_000),
-            builder.dice.spread(100, 10_000),
+            builder.rng.spread(1_000, 20_000),
+            builder.rng.spread(100, 10_000),
         );
-        for node in builder.dice.shuffled(builder.nodes) {
+        for node in builder.rng.shuffled(builder.nodes) {
             // Not every process gets the time to leave gracefully.
-            if builder.dice.percent(80) {
+            if builder.rng.percent(80) {
                 builder.redeploy(at, at + down, node);
             } else {
                 builder.restart(at, at + down, node);
             }
             at += pace;
         }
-        at += builder.dice.between(10_000, 60_000);
+        at += builder.rng.between(10_000, 60_000);
     }
 }
 
 /// Makes nodes and sessions add the same members, and ends sessions. It uses a separate generator,
 /// so it does not affect the rest of a seed's plan.
 fn add_co_owned_members(builder: &mut PlanBuilder) {
-    let mut rng = builder.dice.fork(3);
+    let mut rng = builder.rng.fork(3);
     let mut at = 5_000;
     while at < builder.storm_ms {
         let node = rng.index(builder.nodes);

@@ -22,11 +22,11 @@ fn generate(builder: &mut PlanBuilder) {
         .into_iter()
         .enumerate()
     {
-        let survivor = builder.dice.index(builder.nodes);
-        let start = at + builder.dice.spread(500, 35_000);
-        let stagger_ms = builder.dice.one(&[0, 1, 200]);
+        let survivor = builder.rng.index(builder.nodes);
+        let start = at + builder.rng.spread(500, 35_000);
+        let stagger_ms = builder.rng.one(&[0, 1, 200]);
         for (index, node) in builder
-            .dice
+            .rng
             .shuffled(builder.nodes)
             .into_iter()
             .filter(|node| *node != survivor)
@@ -36,10 +36,10 @@ fn generate(builder: &mut PlanBuilder) {
             builder.fault(start + index as u64 * stagger_ms, Fault::Start { node });
         }
         let granted_at = at - 5_000;
-        let retried_at = start + builder.dice.between(50, 1_000);
+        let retried_at = start + builder.rng.between(50, 1_000);
         for (at, callers) in [
             (granted_at, vec![survivor]),
-            (retried_at, builder.dice.shuffled(builder.nodes)),
+            (retried_at, builder.rng.shuffled(builder.nodes)),
         ] {
             for node in callers {
                 let client = FIRST_RACER + node as u32;

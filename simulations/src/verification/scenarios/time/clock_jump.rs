@@ -22,12 +22,12 @@ fn generate(builder: &mut PlanBuilder) {
     Workload::of(300, &mix).draw(builder);
     builder.set_all_clocks(2_000);
     for at in builder.moments(10_000, 3_000, 40_000) {
-        let node = builder.dice.index(builder.nodes);
-        let skew_ms = builder.dice.spread(500, 3_600_000) as i64;
-        let ahead_ms = builder.dice.one(&[skew_ms, -skew_ms, 0]);
+        let node = builder.rng.index(builder.nodes);
+        let skew_ms = builder.rng.spread(500, 3_600_000) as i64;
+        let ahead_ms = builder.rng.one(&[skew_ms, -skew_ms, 0]);
         builder.fault(at, Fault::SetClock { node, ahead_ms });
-        if builder.dice.percent(15) {
-            let until = at + builder.dice.spread(1_000, 10_000);
+        if builder.rng.percent(15) {
+            let until = at + builder.rng.spread(1_000, 10_000);
             builder.restart(at + 100, until, node);
         }
     }

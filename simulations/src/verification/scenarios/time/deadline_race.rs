@@ -28,13 +28,13 @@ fn generate(builder: &mut PlanBuilder) {
     for (race, at) in builder.moments(5_000, 1_500, 5_000).into_iter().enumerate() {
         add_race(builder, race, at);
     }
-    if builder.dice.percent(50) {
+    if builder.rng.percent(50) {
         builder.set_all_clocks(2_000);
     }
     for at in builder.moments(15_000, 10_000, 40_000) {
-        let node = builder.dice.index(builder.nodes);
-        let until = at + builder.dice.spread(500, 15_000);
-        match builder.dice.below(4) {
+        let node = builder.rng.index(builder.nodes);
+        let until = at + builder.rng.spread(500, 15_000);
+        match builder.rng.below(4) {
             0 => builder.restart(at, until, node),
             1 => {
                 let ahead_ms = builder.off_by(10_000);
@@ -51,8 +51,8 @@ fn generate(builder: &mut PlanBuilder) {
 /// One node creates a key, all nodes set its TTL, and random nodes then read it repeatedly.
 fn add_race(builder: &mut PlanBuilder, race: usize, at: u64) {
     let key = format!("life:{race}");
-    let creator = builder.dice.index(builder.nodes);
-    let args = match builder.dice.below(4) {
+    let creator = builder.rng.index(builder.nodes);
+    let args = match builder.rng.below(4) {
         0 => format!("SET {key} v"),
         1 => format!("SADD {key} m"),
         2 => format!("HSET {key} f v"),
@@ -68,27 +68,27 @@ fn add_race(builder: &mut PlanBuilder, race: usize, at: u64) {
         );
     };
     send(builder, at, creator, args);
-    if builder.dice.percent(50) {
+    if builder.rng.percent(50) {
         // Give `PERSIST` a TTL to remove.
-        let seconds = builder.dice.between(20, 60);
+        let seconds = builder.rng.between(20, 60);
         send(builder, at + 1, creator, format!("EXPIRE {key} {seconds}"));
     }
-    let start = at + builder.dice.between(500, 3_000);
+    let start = at + builder.rng.between(500, 3_000);
     for node in 0..builder.nodes {
-        let seconds = builder.dice.between(3, 30);
-        let args = if builder.dice.percent(10) {
+        let seconds = builder.rng.between(3, 30);
+        let args = if builder.rng.percent(10) {
             format!("PERSIST {key}")
         } else {
             format!("EXPIRE {key} {seconds}")
         };
-        let at = start + builder.dice.below(20);
+        let at = start + builder.rng.below(20);
         send(builder, at, node, args);
     }
     let mut at = start;
     for attempt in 0..8 {
-        at += builder.dice.between(100, 400 << attempt.min(4));
-        let node = builder.dice.index(builder.nodes);
-        let name = builder.dice.one(&["TTL", "TTL", "EXISTS"]);
+        at += builder.rng.between(100, 400 << attempt.min(4));
+        let node = builder.rng.index(builder.nodes);
+        let name = builder.rng.one(&["TTL", "TTL", "EXISTS"]);
         send(builder, at, node, format!("{name} {key}"));
     }
 }

@@ -21,9 +21,9 @@ fn generate(builder: &mut PlanBuilder) {
         add_session(builder, session, at);
     }
     for at in builder.moments(8_000, 30_000, 50_000) {
-        let node = builder.dice.index(builder.nodes);
-        let until = at + builder.dice.between(2_000, 20_000);
-        match builder.dice.below(5) {
+        let node = builder.rng.index(builder.nodes);
+        let until = at + builder.rng.between(2_000, 20_000);
+        match builder.rng.below(5) {
             0 => builder.restart(at, until, node),
             1 | 2 => builder.pause(at, until, node),
             _ => {
@@ -41,9 +41,9 @@ fn add_session(builder: &mut PlanBuilder, session: usize, mut at: u64) {
         let client = FIRST_CLIENT + node as u32;
         builder.command(at, client, node, HandleKind::Shared, args);
     };
-    let creator = builder.dice.index(builder.nodes);
-    let seconds = builder.dice.between(4, 12);
-    let (write, read) = match builder.dice.below(4) {
+    let creator = builder.rng.index(builder.nodes);
+    let seconds = builder.rng.between(4, 12);
+    let (write, read) = match builder.rng.below(4) {
         0 => (format!("SET {key} v EX {seconds}"), format!("GET {key}")),
         1 => (format!("SADD {key} m n"), format!("SCARD {key}")),
         2 => (format!("HSET {key} f v g w"), format!("HLEN {key}")),
@@ -54,19 +54,19 @@ fn add_session(builder: &mut PlanBuilder, session: usize, mut at: u64) {
     if !has_deadline {
         send(builder, at + 1, creator, format!("EXPIRE {key} {seconds}"));
     }
-    for left in (0..builder.dice.between(1, 3)).rev() {
-        at += builder.dice.between(500, seconds * 1_000 - 200);
+    for left in (0..builder.rng.between(1, 3)).rev() {
+        at += builder.rng.between(500, seconds * 1_000 - 200);
         let renewal = match left {
-            0 if builder.dice.percent(20) => format!("PERSIST {key}"),
+            0 if builder.rng.percent(20) => format!("PERSIST {key}"),
             0 => format!("EXPIRE {key} 70"),
             _ => format!("EXPIRE {key} {seconds}"),
         };
-        let node = builder.dice.index(builder.nodes);
+        let node = builder.rng.index(builder.nodes);
         send(builder, at, node, renewal);
     }
     for _ in 0..5 {
-        at += builder.dice.between(3_000, 15_000);
-        let node = builder.dice.index(builder.nodes);
+        at += builder.rng.between(3_000, 15_000);
+        let node = builder.rng.index(builder.nodes);
         send(builder, at, node, read.clone());
     }
 }

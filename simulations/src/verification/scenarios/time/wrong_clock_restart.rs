@@ -27,9 +27,9 @@ fn generate(builder: &mut PlanBuilder) {
     )
     .draw(builder);
     for (number, at) in builder.moments(4_000, 50, 350).into_iter().enumerate() {
-        let node = builder.dice.index(builder.nodes);
-        let session = builder.dice.below(SESSIONS);
-        let args = if builder.dice.percent(if at < 15_000 { 90 } else { 10 }) {
+        let node = builder.rng.index(builder.nodes);
+        let session = builder.rng.below(SESSIONS);
+        let args = if builder.rng.percent(if at < 15_000 { 90 } else { 10 }) {
             format!("SETEX session:{session} 3600 {number}")
         } else {
             format!("GET session:{session}")

@@ -32,11 +32,8 @@ fn generate(builder: &mut PlanBuilder) {
         );
     }
     for at in builder.moments(8_000, 100, 1_000) {
-        let (node, member) = (
-            builder.dice.index(builder.nodes),
-            builder.dice.below(MEMBERS),
-        );
-        let name = builder.dice.one(&["SADD", "SREM"]);
+        let (node, member) = (builder.rng.index(builder.nodes), builder.rng.below(MEMBERS));
+        let name = builder.rng.one(&["SADD", "SREM"]);
         builder.command(
             at,
             FIRST_FILLER + node as u32,
@@ -55,9 +52,9 @@ fn generate(builder: &mut PlanBuilder) {
     )
     .draw(builder);
     for at in builder.moments(15_000, 20_000, 60_000) {
-        let node = builder.dice.index(builder.nodes);
-        let until = at + builder.dice.spread(200, 20_000);
-        if builder.dice.percent(60) {
+        let node = builder.rng.index(builder.nodes);
+        let until = at + builder.rng.spread(200, 20_000);
+        if builder.rng.percent(60) {
             builder.restart(at, until, node);
         } else {
             let others: Vec<usize> = (0..builder.nodes).filter(|other| *other != node).collect();

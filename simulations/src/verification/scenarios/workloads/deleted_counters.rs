@@ -21,9 +21,9 @@ fn generate(builder: &mut PlanBuilder) {
     builder.settings.oplog_bytes = 1_024;
     Workload::of(300, &[(Activity::Entries, 1)]).draw(builder);
     for at in builder.moments(10_000, 45_000, 90_000) {
-        let mut others = builder.dice.shuffled(builder.nodes);
+        let mut others = builder.rng.shuffled(builder.nodes);
         let isolated = others.remove(0);
-        let until = at + builder.dice.between(10_000, 30_000);
+        let until = at + builder.rng.between(10_000, 30_000);
         builder.partition(at, until, &[isolated], &others);
         let command = |builder: &mut PlanBuilder, at, node: usize, args| {
             builder.command(
@@ -42,10 +42,10 @@ fn generate(builder: &mut PlanBuilder) {
                 isolated,
                 format!("INCRBY {key} 1000"),
             );
-            let deleted_at = at + builder.dice.between(1_000, 5_000);
-            let deleter = builder.dice.one(&others);
+            let deleted_at = at + builder.rng.between(1_000, 5_000);
+            let deleter = builder.rng.one(&others);
             command(builder, deleted_at, deleter, format!("DEL {key}"));
-            let counted_at = at + builder.dice.between(1_000, 5_000);
+            let counted_at = at + builder.rng.between(1_000, 5_000);
             command(builder, counted_at, isolated, format!("INCRBY {key} 1"));
         }
         // Overflow the logs of both sides.

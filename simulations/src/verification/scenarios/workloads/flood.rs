@@ -22,7 +22,7 @@ const MESSAGE_BYTES: usize = 160 * 1024;
 
 fn generate(builder: &mut PlanBuilder) {
     builder.settings.peer_queue_bytes = builder
-        .dice
+        .rng
         .spread(2 * MESSAGE_BYTES as u64, 8 * MESSAGE_BYTES as u64)
         as usize;
     Workload::of(1_000, &[(Activity::Entries, 2), (Activity::Topics, 1)]).draw(builder);
@@ -42,10 +42,10 @@ fn generate(builder: &mut PlanBuilder) {
         .into_iter()
         .enumerate()
     {
-        let from = builder.dice.index(builder.nodes);
+        let from = builder.rng.index(builder.nodes);
         let to = (from + 1) % builder.nodes;
         let client = FIRST_PUBLISHER + from as u32;
-        let bytes_per_second = builder.dice.spread(1_000, 50_000) as u32;
+        let bytes_per_second = builder.rng.spread(1_000, 50_000) as u32;
         builder.fault(
             at,
             Fault::Narrow {

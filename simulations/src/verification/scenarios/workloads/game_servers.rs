@@ -15,15 +15,15 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const SERVERS_PER_NODE: usize = 3;
 
 fn generate(builder: &mut PlanBuilder) {
-    FaultProfile::random(&mut builder.dice, builder.storm_ms).draw(builder);
+    FaultProfile::random(&mut builder.rng, builder.storm_ms).draw(builder);
     // Nodes and their own sessions write to the same keys, and get no grace period.
     Workload::of(1_500, &[(Activity::Owned, 3), (Activity::Watching, 1)]).draw(builder);
     for (number, at) in builder.moments(2_000, 200, 2_000).into_iter().enumerate() {
-        let server = builder.dice.index(builder.nodes * SERVERS_PER_NODE);
+        let server = builder.rng.index(builder.nodes * SERVERS_PER_NODE);
         let client = FIRST_REDIS_CLIENT + server as u32;
         let node = server / SERVERS_PER_NODE;
-        let key = builder.dice.below(3);
-        let args = match builder.dice.below(8) {
+        let key = builder.rng.below(3);
+        let args = match builder.rng.below(8) {
             0 => {
                 builder.ask(at, client, node, ClientRequest::EndSession);
                 continue;

@@ -31,7 +31,7 @@ fn generate(builder: &mut PlanBuilder) {
             },
         );
     }
-    let mut delay_rng = builder.dice.fork(4);
+    let mut delay_rng = builder.rng.fork(4);
     if delay_rng.percent(60) {
         // Keep one link slow while a third node is fast to both ends, so that a request overtakes
         // the subscription to its reply topic.
@@ -48,9 +48,9 @@ fn generate(builder: &mut PlanBuilder) {
         );
     }
     // Use one duration for all calls, so that replies are sent in the order of the calls.
-    let service_ms = builder.dice.between(10, 300);
+    let service_ms = builder.rng.between(10, 300);
     for (call, at) in builder.moments(3_000, 50, 1_500).into_iter().enumerate() {
-        let (caller, replier) = (call % builder.nodes, builder.dice.index(builder.nodes));
+        let (caller, replier) = (call % builder.nodes, builder.rng.index(builder.nodes));
         let topic = format!("reply:{}", call % 20);
         let client = caller as u32;
         builder.ask(
@@ -76,7 +76,7 @@ fn generate(builder: &mut PlanBuilder) {
             HandleKind::Shared,
             format!("PUBLISH {topic} {reply_client}.{call}"),
         );
-        let unsubscribe_at = at + builder.dice.between(600, 3_000);
+        let unsubscribe_at = at + builder.rng.between(600, 3_000);
         builder.ask(
             unsubscribe_at,
             client,
@@ -85,14 +85,14 @@ fn generate(builder: &mut PlanBuilder) {
         );
     }
     for at in builder.moments(30_000, 20_000, 60_000) {
-        let node = builder.dice.index(builder.nodes);
-        let until = at + builder.dice.spread(200, 10_000);
-        match builder.dice.below(3) {
+        let node = builder.rng.index(builder.nodes);
+        let until = at + builder.rng.spread(200, 10_000);
+        match builder.rng.below(3) {
             0 => builder.redeploy(at, until, node),
             1 => builder.restart(at, until, node),
             _ => {
                 let other = (node + 1) % builder.nodes;
-                let max_ms = builder.dice.spread(20, 500) as u32;
+                let max_ms = builder.rng.spread(20, 500) as u32;
                 let (normal_min, normal_max) = builder.settings.latency_ms;
                 builder.between(at, node, other, |from, to| Fault::Delay {
                     from,

@@ -16,8 +16,8 @@ const FIRST_SUBSCRIBER: u32 = 900;
 const FIRST_PUBLISHER: u32 = 950;
 
 fn generate(builder: &mut PlanBuilder) {
-    builder.settings.subscriber_queue = builder.dice.spread(2, 128) as usize;
-    builder.settings.peer_queue_bytes = builder.dice.spread(1_024, 16_384) as usize;
+    builder.settings.subscriber_queue = builder.rng.spread(2, 128) as usize;
+    builder.settings.peer_queue_bytes = builder.rng.spread(1_024, 16_384) as usize;
     Workload::of(
         500,
         &[
@@ -38,7 +38,7 @@ fn generate(builder: &mut PlanBuilder) {
         );
     }
     for (number, at) in builder.moments(4_000, 20, 400).into_iter().enumerate() {
-        let node = builder.dice.index(builder.nodes);
+        let node = builder.rng.index(builder.nodes);
         let client = FIRST_PUBLISHER + node as u32;
         builder.command(
             at,
@@ -49,14 +49,14 @@ fn generate(builder: &mut PlanBuilder) {
         );
     }
     for at in builder.moments(6_000, 3_000, 20_000) {
-        let node = builder.dice.index(builder.nodes);
+        let node = builder.rng.index(builder.nodes);
         let client = FIRST_SUBSCRIBER + node as u32;
-        let until = at + builder.dice.spread(200, 15_000);
+        let until = at + builder.rng.spread(200, 15_000);
         builder.ask(at, client, node, ClientRequest::Dawdle);
         builder.ask(until, client, node, ClientRequest::Listen);
         let (from, to) = (node, (node + 1) % builder.nodes);
-        if builder.dice.percent(30) {
-            let bytes_per_second = builder.dice.spread(100, 5_000) as u32;
+        if builder.rng.percent(30) {
+            let bytes_per_second = builder.rng.spread(100, 5_000) as u32;
             builder.fault(
                 at,
                 Fault::Narrow {

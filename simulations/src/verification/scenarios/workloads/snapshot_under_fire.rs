@@ -17,7 +17,7 @@ const ENTRIES: u64 = 2_000;
 const LOADER: u32 = 900;
 
 fn generate(builder: &mut PlanBuilder) {
-    builder.settings.oplog_bytes = builder.dice.spread(1_024, 8_192) as usize;
+    builder.settings.oplog_bytes = builder.rng.spread(1_024, 8_192) as usize;
     for batch in 0..ENTRIES / 100 {
         let members: Vec<String> = (0..100)
             .map(|entry| format!("r{}", batch * 100 + entry))
@@ -38,15 +38,15 @@ fn generate(builder: &mut PlanBuilder) {
     ];
     Workload::of(120, &mix).draw(builder);
     for at in builder.moments(10_000, 10_000, 30_000) {
-        let node = builder.dice.index(builder.nodes);
-        let until = at + builder.dice.spread(500, 12_000);
-        if builder.dice.percent(50) {
+        let node = builder.rng.index(builder.nodes);
+        let until = at + builder.rng.spread(500, 12_000);
+        if builder.rng.percent(50) {
             builder.restart(at, until, node);
         } else {
             let others: Vec<usize> = (0..builder.nodes).filter(|other| *other != node).collect();
             builder.partition(at, until, &[node], &others);
         }
-        if builder.dice.percent(60) {
+        if builder.rng.percent(60) {
             for from in (0..builder.nodes).filter(|from| *from != node) {
                 builder.fault(until - 1, Fault::BreakSnapshot { from, to: node });
             }
