@@ -139,8 +139,10 @@ fn an_invalid_plan_is_rejected_with_the_reason() {
         .status
         .success()
     );
-    assert!(run_cli(&format!("replay {written}")).status.success());
     let plan: Value = serde_json::from_str(&fs::read_to_string(written).unwrap()).unwrap();
+    // An editor may add a byte-order mark.
+    fs::write(written, format!("\u{feff}{plan}")).unwrap();
+    assert!(run_cli(&format!("replay {written}")).status.success());
     for (field, value, expected) in [
         (
             "/nodes",

@@ -101,7 +101,10 @@ fn the_readme_shows_the_script_that_it_runs() {
 fn a_script_from_a_windows_editor_works() {
     let script = "\u{feff}# it's a test\r\nNODES 2\r\nConfig grace 20s\r\n\r\n\tN0 sadd #lobby \"a # b\" # it's quoted\r\n\
                   Wait 1S\r\nWITHIN 1s n1 smembers #lobby CONTAINS \"a # b\"\r\nPartition n0|n1";
-    assert_ends(script, 0, &["1) \"a # b\""]);
+    let utf16: Vec<u8> = script.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [script.as_bytes(), &utf16] {
+        assert_ends(bytes, 0, &["1) \"a # b\""]);
+    }
 }
 
 #[test]
@@ -214,7 +217,7 @@ fn a_mistake_gets_its_line_and_a_suggestion_before_anything_runs() {
         ("partition n0 | n1", "n2 would still reach both sides"),
         ("n0 SCARD lobby =>", "needs the reply"),
         ("n0 SET k \"open", "a quote is not closed"),
-        ("n0 SET k “a b”", "typographic quote"),
+        ("n0 GET “a b”", "wrong number of arguments"),
         ("n0 receives chat hello all", "in quotes"),
         ("n0", "expected a node and a command"),
         ("n3 GET k", "the nodes are n0 to n2"),
@@ -252,7 +255,7 @@ fn a_mistake_gets_its_line_and_a_suggestion_before_anything_runs() {
     }
     assert_ends("wait 1s\nnodes 5", 2, &["above the first step"]);
     assert_ends("# nothing", 2, &["has no steps"]);
-    assert_ends(b"\xff\xfew\0", 2, &["save it as UTF-8"]);
+    assert_ends(b"n0 GET \xfcber", 2, &["save the file as UTF-8"]);
     let at_limit = format!("nodes 1\nwait 1s\n#{}", "x".repeat(65_536 - 17));
     assert_ends(&at_limit, 0, &[]);
     assert_ends(at_limit + "x", 2, &["more than 65536 bytes"]);
@@ -270,7 +273,7 @@ fn text_stays_text_in_the_transcript_and_the_report() {
 }
 
 #[test]
-fn the_script_of_release_0_1_8_still_passes() {
+fn the_frozen_script_still_passes() {
     let script = include_str!("../../runtime/tests/released/script.txt");
     assert_ends(script, 0, &[]);
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use headcount_cluster::platform::text;
 use headcount_simulations::plan::Plan;
 use headcount_simulations::scenarios::{self, Scenario};
 use headcount_simulations::trial::WorldKind;
@@ -57,8 +58,8 @@ impl PlanArgs {
 /// Reads and validates a plan file.
 fn read_plan(file: &Path) -> Result<Plan, ErrorMessage> {
     let path = file.display();
-    let text = fs::read_to_string(file).map_err(|error| read_error(file, &error))?;
-    let plan: Plan = serde_json::from_str(&text).map_err(|error| {
+    let json = text::read(file).map_err(|error| read_error(file, &error))?;
+    let plan: Plan = serde_json::from_str(&json).map_err(|error| {
         let what = match error.classify() {
             Category::Data => "not a valid plan",
             Category::Syntax | Category::Eof | Category::Io => "not valid JSON",

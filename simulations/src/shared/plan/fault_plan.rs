@@ -2,6 +2,7 @@
 //!
 //! A [`Plan`] has only the faults that both worlds can inject, and converts to a [`FaultPlan`].
 
+use headcount_cluster::platform::text;
 use serde::{Deserialize, Serialize};
 
 use super::{Event, Fault, Plan, Settings, Step};
@@ -157,8 +158,9 @@ impl FaultPlan {
     /// What is wrong with it.
     pub fn from_json(json: &str) -> Result<Self, String> {
         let invalid = |error| format!("the plan is not valid: {error}");
-        let value: serde_json::Value =
-            serde_json::from_str(json.trim_start_matches('\u{feff}')).map_err(invalid)?;
+        // `include_str!` keeps a file's byte-order mark.
+        let json = text::decode(json.as_bytes()).map_err(|error| error.to_string())?;
+        let value: serde_json::Value = serde_json::from_str(&json).map_err(invalid)?;
         let plan = match value.get("version") {
             None => Self::from(&serde_json::from_value::<Plan>(value).map_err(invalid)?),
             Some(version) if (1..=VERSION).any(|it| *version == it) => Self {
@@ -267,6 +269,13 @@ mod tests {
             assert_eq!(plan.steps, [(5, Disruption::ScaleOut)]);
             assert!(plan.to_json().contains(r#""version": 4"#));
         }
+    }
+
+    #[test]
+    fn an_included_plan_may_have_a_byte_order_mark_and_windows_line_ends() {
+        let json = "{\"version\": 4,\r\n\"seed\": 1, \"storm_ms\": 9, \"steps\": []}\r\n";
+        let plan = FaultPlan::from_json(json).unwrap();
+        assert_eq!(FaultPlan::from_json(&format!("\u{feff}{json}")), Ok(plan));
     }
 
     #[test]

@@ -13,8 +13,9 @@ use std::io::Write as _;
 use std::ops::Range;
 use std::sync::Once;
 use std::time::Duration;
-use std::{env, fmt, fs, io, thread};
+use std::{env, fmt, io, thread};
 
+use headcount_cluster::platform::text;
 use parking_lot::Mutex;
 
 use self::progress::Progress;
@@ -300,7 +301,7 @@ impl Exploration {
                 io::stderr(),
                 "\nWARNING: {PLAN_VARIABLE} is set, so only that plan runs. Unset it to explore."
             );
-            return self.try_replay(&fs::read_to_string(&path).map_err(unreadable)?);
+            return self.try_replay(&text::read(&path).map_err(unreadable)?);
         }
         let seeds = seeds(default_seeds);
         if seeds.is_empty() {

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
+use headcount_cluster::platform::text;
 
 use self::parser::Script;
 use crate::simulator::full::diagnostics::failure_page;
@@ -131,19 +132,17 @@ fn describe(seeds: &Range<u64>) -> String {
 
 fn read(file: &Path) -> Result<String, String> {
     let path = file.display();
+    let unreadable = |error| format!("{path} cannot be read: {error}");
     let mut bytes = Vec::new();
     File::open(file)
         .and_then(|it| it.take(MAX_SCRIPT_BYTES as u64 + 1).read_to_end(&mut bytes))
-        .map_err(|error| format!("{path} cannot be read: {error}"))?;
+        .map_err(unreadable)?;
     if bytes.len() > MAX_SCRIPT_BYTES {
         return Err(format!(
             "{path} has more than {MAX_SCRIPT_BYTES} bytes; split it, or write a scenario in Rust"
         ));
     }
-    let text = String::from_utf8(bytes)
-        .ok()
-        .filter(|it| !it.contains('\0'));
-    text.ok_or_else(|| format!("{path} is not UTF-8 text; save it as UTF-8"))
+    Ok(text::decode(&bytes).map_err(unreadable)?.into_owned())
 }
 
 fn is_same_file(one: &Path, other: &Path) -> bool {

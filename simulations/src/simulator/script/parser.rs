@@ -145,7 +145,7 @@ impl Script {
             has_steps: false,
             waited: Duration::ZERO,
         };
-        let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        let text = text.replace("\r\n", "\n");
         let mut lines = Vec::new();
         for (number, line) in (1..).zip(text.split_terminator(['\n', '\r'])) {
             let step = (parser.line(number, &words::without_comment(line)))
@@ -504,9 +504,6 @@ fn expected_event(words: &[&str]) -> Result<ExpectedEvent, String> {
 }
 
 fn tokenize(words: &[&str]) -> Result<Vec<Bytes>, String> {
-    if words.iter().any(|it| it.starts_with(['“', '„', '‘'])) {
-        return Err("a value begins with a typographic quote; use \" or '".to_owned());
-    }
     tokenizer::split(words.join(" ").as_bytes()).map_err(|_| {
         "a quote is not closed, or no space follows it; put JSON in single quotes, as in '{\"level\":7}'".to_owned()
     })

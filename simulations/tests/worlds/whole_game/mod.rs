@@ -33,6 +33,7 @@ mod uploads;
 
 use std::sync::Arc;
 
+use headcount_cluster::platform::text;
 use headcount_simulations::plan::FaultPlan;
 use headcount_simulations::{Client, Failure, ServerResult, seeds};
 use parking_lot::Mutex;
@@ -44,7 +45,7 @@ use self::setup::Setup;
 #[test]
 fn the_game_keeps_its_promises() {
     if let Some(path) = std::env::var_os("HEADCOUNT_SIMULATION_PLAN") {
-        let json = std::fs::read_to_string(path).unwrap();
+        let json = text::read(path).unwrap();
         let plan = FaultPlan::from_json(&json).unwrap();
         play(Setup::new(plan.seed), &plan).unwrap();
     } else {
