@@ -171,15 +171,7 @@ impl Process {
     pub(crate) fn handle_segment(&mut self, net: &mut Net, to: Endpoint, segment: Segment) {
         match segment {
             Segment::Hello(hello) => self.handle_hello(net, to, &hello),
-            Segment::HelloReply(reply) => {
-                let outcome = match *reply {
-                    HelloReply::Accepted { member, version } => {
-                        DialResult::Accepted(member, version)
-                    }
-                    HelloReply::Refused(refusal) => DialResult::Refused(refusal),
-                };
-                self.finish_dial(net, to, outcome);
-            }
+            Segment::HelloReply(reply) => self.finish_dial(net, to, (*reply).into()),
             Segment::Frame(class, payload) => self.handle_frame(net, to, class, &payload),
             Segment::Gossip(message) => {
                 let (Some(link), Some(gossip)) = (self.links.get(&to), &mut self.gossip) else {
