@@ -40,8 +40,6 @@ const LAGGING_TIME: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Audience {
     All,
-    /// This one, even if it is overdue.
-    Peer(Origin),
     /// Those that are not overdue, if this node [skips](Peers::skips_overdue) the others.
     Prompt,
     /// Those that are not overdue, in any case.
@@ -106,7 +104,6 @@ impl Peers {
     ) -> impl Iterator<Item = u64> {
         let includes = move |audience: Audience, peer: &Peer| match audience {
             Audience::All => true,
-            Audience::Peer(origin) => peer.member.origin() == origin,
             Audience::Prompt => !(self.is_overdue(peer) && self.skips_overdue(replica)),
             Audience::Responsive => !self.is_overdue(peer),
         };

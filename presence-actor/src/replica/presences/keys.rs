@@ -5,12 +5,8 @@ use bytes::Bytes;
 use super::types::PresenceRef;
 use crate::types::error::{Error, Result};
 use crate::types::limits::Limits;
-pub use crate::types::reserved_keys::{COUNTS_CHANNEL_PREFIX, LOGIN_PREFIX};
+pub use crate::types::reserved_keys::COUNTS_CHANNEL_PREFIX;
 pub(crate) use crate::types::reserved_keys::{MARKS_PREFIX, PRESENCE_PREFIX as KEY_PREFIX};
-
-/// The keys that have an ephemeral field for each player. A node can own hundreds of thousands, so
-/// their readers are notified in slices when it goes Down or returns.
-pub(crate) const SWEPT_PREFIXES: [&[u8]; 2] = [KEY_PREFIX, LOGIN_PREFIX.as_bytes()];
 
 /// The channel on which the Redis port and the console send a topic's diffs.
 pub const DIFFS_CHANNEL_PREFIX: &[u8] = KEY_PREFIX;

@@ -24,9 +24,6 @@ use crate::types::limits::{MAX_WATCHED_ENTRIES, SLICE_ENTRIES};
 /// Topics that are queued for the streams of a prefix's counts. Beyond it they read all its topics.
 const MAX_QUEUED_TOPICS: usize = 65_536;
 
-/// Accounts that are queued for the reader of logins. Beyond it, all are read again.
-const MAX_QUEUED_LOGINS: usize = 65_536;
-
 impl Replica {
     /// Adds a watcher. Returns its id and its queue.
     pub(crate) fn watch(
@@ -92,7 +89,6 @@ impl Replica {
             PresenceSelector::Counts(prefix) => {
                 (prefix, Knob::WatchedEntries.cap(MAX_QUEUED_TOPICS))
             }
-            PresenceSelector::Logins => (&Blob::default(), MAX_QUEUED_LOGINS),
         };
         self.check_new_watch(name)?;
         let queue = Arc::new(Mailbox::new(capacity));

@@ -51,9 +51,7 @@ fn a_pause_costs_one_shared_wait_even_across_links() {
 fn a_peer_that_is_needed_is_not_skipped() {
     let mut world = World::new(3);
     call(&mut world, &[1]);
-    for audience in [Audience::All, Audience::Peer(world.origin(2))] {
-        assert_eq!(wait(&mut world, Awaited::Writes(audience)), None);
-    }
+    assert_eq!(wait(&mut world, Awaited::Writes(Audience::All)), None);
 }
 
 #[test]
@@ -122,8 +120,7 @@ fn is_dependent_write_acked(world: &mut World, earlier_writes: usize) -> bool {
         while world.deliver(from, to, false) {}
     }
     let node = &world.nodes[0];
-    let awaited = Awaited::Writes(Audience::Peer(world.origin(2)));
-    node.peers.acked_through(&node.replica, awaited) >= node.last_seq()
+    node.peers[&world.origin(2)].applied >= node.last_seq()
 }
 
 #[test]

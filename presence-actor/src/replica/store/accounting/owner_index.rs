@@ -16,7 +16,7 @@ use crate::collections::blob::Blob;
 use crate::collections::work;
 use crate::format::dot::{OriginIx, Owner};
 use crate::format::element::ElementKey;
-use crate::replica::presences::keys::SWEPT_PREFIXES;
+use crate::replica::presences::keys::KEY_PREFIX;
 
 /// The location of an ephemeral entry within its key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +53,7 @@ pub(crate) struct OwnerIndex {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Group {
     origin: OriginIx,
-    /// Whether the key is a presence topic or an account. It precedes the owner, so that a scan of
+    /// Whether the key is a presence topic. It precedes the owner, so that a scan of
     /// an origin's other keys need not pass its many players.
     is_swept: bool,
     owner: Owner,
@@ -181,7 +181,7 @@ impl OwnerIndex {
     }
 
     /// The locations of the entries of an origin's selected owners, with or without those in presence
-    /// topics and accounts.
+    /// topics.
     pub(crate) fn locations_of(
         &self,
         origin: OriginIx,
@@ -253,7 +253,7 @@ impl Group {
             owner,
             key: key.into(),
             is_set: matches!(slot, OwnedSlot::Member(_)),
-            is_swept: SWEPT_PREFIXES.iter().any(|it| key.starts_with(it)),
+            is_swept: key.starts_with(KEY_PREFIX),
         };
         let name = match slot {
             OwnedSlot::String => Name::String,
@@ -356,7 +356,7 @@ mod tests {
                 index: 0,
             })),
         };
-        let key: &[u8] = if bit(3) == 0 { b"" } else { SWEPT_PREFIXES[0] };
+        let key: &[u8] = if bit(3) == 0 { b"" } else { KEY_PREFIX };
         let owner = [Owner::NODE, Owner(u32::MAX)][usize::from(bit(4))];
         (OriginIx::new(bit(5).into()), owner, key.into(), slot)
     }

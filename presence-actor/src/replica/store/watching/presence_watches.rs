@@ -14,7 +14,7 @@ use crate::collections::blob::Blob;
 use crate::collections::segmented_map::SegmentedMap;
 use crate::format::dot::OriginIx;
 use crate::pubsub::{Mailbox, MailboxEvent};
-use crate::replica::presences::keys::{KEY_PREFIX, LOGIN_PREFIX};
+use crate::replica::presences::keys::KEY_PREFIX;
 use crate::replica::store::accounting::owner_index::PresenceLocation;
 use crate::types::reserved_keys::RESERVED_PREFIX;
 
@@ -25,14 +25,12 @@ pub(crate) enum PresenceSelector {
     Sessions(Blob),
     /// The counts of the topics with this prefix.
     Counts(Blob),
-    /// The logins of all accounts.
-    Logins,
 }
 
 /// What a stream must read again.
 #[derive(Debug)]
 pub(crate) enum Invalidation {
-    /// One field, one followed player, one account, or one topic's counts.
+    /// One field, one followed player, or one topic's counts.
     One(Blob),
     All,
 }
@@ -61,7 +59,6 @@ pub(crate) struct PresenceWatches {
     sessions: SegmentedMap<Invalidations>,
     /// By the length of the prefix, so that a topic is looked up once for each length.
     counts: BTreeMap<usize, BTreeMap<Blob, Invalidations>>,
-    logins: Option<Invalidations>,
     /// By hash key. They need the index.
     followers: SegmentedMap<Followers>,
     len: usize,
@@ -83,7 +80,6 @@ impl PresenceWatches {
             sessions: SegmentedMap::new(seed),
             counts: BTreeMap::new(),
             followers: SegmentedMap::new(seed),
-            logins: None,
             len: 0,
             observers: BTreeMap::new(),
             stale: None,
@@ -112,7 +108,6 @@ impl PresenceWatches {
                 let of_length = self.counts.entry(prefix.len()).or_default();
                 of_length.insert(prefix.clone(), queue)
             }
-            PresenceSelector::Logins => self.logins.replace(queue),
         };
         self.len += usize::from(replaced.is_none());
     }
@@ -130,10 +125,7 @@ impl PresenceWatches {
                     !of_length.is_empty()
                 });
             }
-            PresenceSelector::Logins if is_current(self.logins.as_ref()) => self.logins = None,
-            PresenceSelector::Sessions(_)
-            | PresenceSelector::Counts(_)
-            | PresenceSelector::Logins => return,
+            PresenceSelector::Sessions(_) | PresenceSelector::Counts(_) => return,
         }
         self.len -= 1;
     }
@@ -185,8 +177,7 @@ impl PresenceWatches {
             .values()
             .chain(counts)
             .chain(followers)
-            .chain(self.observers.values().flatten())
-            .chain(&self.logins))
+            .chain(self.observers.values().flatten()))
         .for_each(|queue| queue.close());
     }
 
@@ -198,17 +189,11 @@ impl PresenceWatches {
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         key.starts_with(KEY_PREFIX) && (self.stale.is_some() || self.sessions.get(key).is_some())
             || key.starts_with(RESERVED_PREFIX) && self.observers.contains_key(key)
-            || self.logins.is_some() && key.starts_with(LOGIN_PREFIX.as_bytes())
     }
 
     /// Reports that a field, or with `None` the whole key, is about to change. A stream that is
     /// woken cannot read it before the state is unlocked.
     pub(crate) fn invalidate(&mut self, key: &[u8], field: Option<&Blob>) {
-        if let Some(queue) = &self.logins
-            && let Some(account) = key.strip_prefix(LOGIN_PREFIX.as_bytes())
-        {
-            self.missed += queue.push(Invalidation::One(account.into())) as u64;
-        }
         if !key.starts_with(RESERVED_PREFIX) {
             return;
         }

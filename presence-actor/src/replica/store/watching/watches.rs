@@ -27,7 +27,7 @@ use crate::collections::segmented_map::SegmentedMap;
 use crate::format::element::ElementKey;
 use crate::format::op::Action;
 use crate::pubsub::Mailbox;
-use crate::replica::presences::keys::SWEPT_PREFIXES;
+use crate::replica::presences::keys::KEY_PREFIX;
 use crate::replica::store::accounting::owner_index::OwnedSlot;
 use crate::replica::store::authors::Authors;
 use crate::replica::store::key_state::KeyState;
@@ -58,9 +58,9 @@ impl Selector {
         }
     }
 
-    /// Whether it may cover the key of a presence topic or of an account.
+    /// Whether it may cover the key of a presence topic.
     fn covers_swept_keys(&self) -> bool {
-        (SWEPT_PREFIXES.iter()).any(|it| self.bytes().starts_with(it) || self.covers(it))
+        self.bytes().starts_with(KEY_PREFIX) || self.covers(KEY_PREFIX)
     }
 }
 
@@ -98,7 +98,7 @@ pub(crate) struct Watches {
     /// How many of the prefixes have this length: a key is looked up once for each.
     lengths: BTreeMap<usize, usize>,
     count: usize,
-    /// How many watchers may observe presence topics or accounts.
+    /// How many watchers may observe presence topics.
     swept_key_watchers: usize,
     pub(crate) presences: PresenceWatches,
     last_id: u64,
@@ -164,7 +164,7 @@ impl Watches {
         self.count > 0
     }
 
-    /// Whether a watcher may need before-images of presence topics or accounts.
+    /// Whether a watcher may need before-images of presence topics.
     pub(crate) fn has_swept_key_watchers(&self) -> bool {
         self.swept_key_watchers > 0
     }
