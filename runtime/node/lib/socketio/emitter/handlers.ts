@@ -42,12 +42,10 @@ export class EmitterHandlers {
     const handlers = [
       listener.open(node, namespace),
       node.serveBytes(batchRequestName(application, namespace), (bytes) => listener.batchRequested(decodeBatch(bytes))),
-      node.presence
-        .raw()
-        .subscribe(emitterTopic(application, namespace), (bytes) => listener.serverEvent(bytes), {
-          isInternal: true,
-          gap,
-        }),
+      node.presence.raw().subscribe(emitterTopic(application, namespace), (bytes) => listener.serverEvent(bytes), {
+        isInternal: true,
+        gap,
+      }),
     ];
     if (application !== DEFAULT_APPLICATION)
       handlers.push(node.serveBytes(keyedRequestName(namespace), () => undefined));
