@@ -1,5 +1,5 @@
 # Tests on Linux, macOS and Windows, and publishes the manual of the main branch on GitHub Pages.
-# A tag such as v0.1.6 also gets a release with binaries and npm tarballs.
+# A tag such as v0.2.0 also gets a release with binaries and npm tarballs.
 name: CI
 
 on:

@@ -59,8 +59,6 @@ pub struct Route {
     pub node: NodeId,
     /// Whether it can be reached.
     pub reach: Reach,
-    /// Always false.
-    pub is_old: bool,
 }
 
 /// Whether a peer can be reached, and whether this node's replica shows its ephemeral entries.

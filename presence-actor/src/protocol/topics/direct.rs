@@ -79,7 +79,6 @@ impl PubSub {
             Some(Route {
                 node: node.clone(),
                 reach: reach_of(replica, origin, peer, has_stalled),
-                is_old: false,
             })
         };
         self.direct.receivers(topic).filter_map(route).collect()

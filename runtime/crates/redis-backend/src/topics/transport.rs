@@ -516,7 +516,6 @@ impl Transport for RedisTransport {
         let route = |node| Route {
             node,
             reach: Reach::Current,
-            is_old: false,
         };
         self.nodes(topic).into_iter().map(route).collect()
     }

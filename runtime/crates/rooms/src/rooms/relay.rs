@@ -186,7 +186,6 @@ impl Relay {
         routes.extend(dispatcher.is_served(name).then(|| Route {
             node: self.me.clone(),
             reach: Reach::Current,
-            is_old: false,
         }));
         routes
     }

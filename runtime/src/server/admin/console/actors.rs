@@ -109,7 +109,7 @@ fn host_row((kind, node, status): (String, String, HostStatus)) -> [String; 5] {
         "accepting"
     }
     .to_owned();
-    if let Some(version @ 1..) = status.version {
+    if let version @ 1.. = status.version {
         let _ = write!(state, ", version {version}");
     }
     if status.unreadable > 0 {

@@ -402,7 +402,7 @@ impl ActorHost {
                 .get()
                 .is_some_and(|at| at.elapsed() < FAILING_WINDOW),
             is_stalled: self.is_stalled(),
-            version: Some(self.runner.version),
+            version: self.runner.version,
         }
     }
 

@@ -126,7 +126,7 @@ fn may_move(own: HostStatus, hosts: &Hosts) -> bool {
 
 /// The snapshot of a move has this host's version.
 fn is_target(own: HostStatus, other: &HostStatus) -> bool {
-    other.accepts_moves() && other.can_restore(own.version.unwrap_or(0))
+    other.accepts_moves() && other.can_restore(own.version)
 }
 
 /// A move restarts the reservations of a match, so it would keep a deserted one from ending.
@@ -195,7 +195,7 @@ mod tests {
             ..empty
         };
         let newer = HostStatus {
-            version: Some(1),
+            version: 1,
             ..host(100, None)
         };
         for (own, other, expected) in [

@@ -31,7 +31,7 @@ pub struct HostStatus {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_stalled: bool,
     /// The version of its snapshots.
-    pub version: Option<u32>,
+    pub version: u32,
 }
 
 /// The reachable hosts of a kind.
@@ -51,7 +51,7 @@ impl HostStatus {
     }
 
     pub(in crate::actors) fn can_restore(&self, version: u32) -> bool {
-        self.version.unwrap_or(0) >= version
+        self.version >= version
     }
 
     /// Whether nothing suggests that the host runs a faulty version.
@@ -125,7 +125,7 @@ impl Hosts {
         let versions = self
             .statuses
             .iter()
-            .map(|(_, it)| it.and_then(|it| it.version).unwrap_or(0));
+            .map(|(_, it)| it.unwrap_or_default().version);
         let snapshot =
             (versions.clone().min() != versions.max()).then(|| kind.nearest_snapshot(claim));
         let header = snapshot.flatten().and_then(|it| Header::parse(&it).ok());
