@@ -19,7 +19,7 @@ use tracing::{error, info, warn};
 use crate::config::ClusterConfig;
 use crate::core::{Core, LeaveOutcome};
 use crate::counters::ClusterStats;
-use crate::error::StartError;
+use crate::error::{IncompatibleNode, StartError};
 use crate::event::ClusterEvent;
 use crate::gossip::{FallbackMessage, Gossip, LiveWatch, StrangerMessage};
 use crate::link::Link;
@@ -50,7 +50,8 @@ pub struct Cluster {
 impl Cluster {
     /// Binds the sockets, contacts the seeds and joins the cluster. Returns after the first round
     /// of seed probes, whether or not a seed answered, unless the result is an error or
-    /// `require_join` is set. Later progress is reported by events.
+    /// `require_join` is set. A node without seeds may
+    /// [listen first](ClusterConfig::listens_before_start). Later progress is reported by events.
     ///
     /// # Errors
     /// [`StartError`]; nothing is left running.
@@ -188,6 +189,17 @@ impl Cluster {
     /// compare with. A node that joins later adopts this node's time.
     pub fn trust_clock(&self) {
         self.hub.drive(|core, _| core.trust_clock());
+    }
+
+    /// Records that the layer above has the cluster's data. From then on, no incompatible node stops
+    /// this one, or one that joins it.
+    pub fn mark_ready(&self) {
+        self.hub.drive(|core, _| core.mark_ready());
+    }
+
+    /// Returns the node of an incompatible release that keeps this one from becoming ready.
+    pub fn incompatible_node(&self) -> Option<IncompatibleNode> {
+        self.hub.read(Core::incompatible_node)
     }
 
     /// Returns a snapshot of the counters.
@@ -334,6 +346,9 @@ async fn screen_strangers(
         let Some(gossip) = hub.gossip() else { continue };
         match message {
             StrangerMessage::Refusal => hub.drive(Core::handle_gossip_refused),
+            StrangerMessage::Incompatible => {
+                hub.drive(|core, now| core.handle_incompatible_gossip(now, from));
+            }
             StrangerMessage::Gossip { listed, message } => {
                 if hub.drive(|core, _| core.accepts_gossip(from, &listed)) {
                     gossip.accept(from, message);

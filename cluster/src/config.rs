@@ -68,6 +68,9 @@ pub struct ClusterConfig {
     /// Whether `start` fails when no seed is reached within `join_timeout`. Default false: the node
     /// continues alone.
     pub require_join: bool,
+    /// Whether a node without seeds first listens for a running cluster of an incompatible release,
+    /// which contacts it if it was that cluster's seed. Default false.
+    pub listens_before_start: bool,
     /// The expected number of nodes. Default 0: unknown.
     pub cluster_size: usize,
     /// The nodes of which more than half must stay usable as home nodes when links break. Default:
@@ -119,6 +122,7 @@ impl ClusterConfig {
             grace: DEFAULT_GRACE,
             join_timeout: Duration::from_secs(10),
             require_join: false,
+            listens_before_start: false,
             cluster_size: 0,
             voters: BTreeSet::new(),
             zone: None,

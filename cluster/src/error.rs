@@ -47,6 +47,9 @@ pub enum StartError {
         /// Each seed and its reason.
         refusals: Vec<(String, Refusal)>,
     },
+    /// The cluster runs an incompatible release.
+    #[error(transparent)]
+    Incompatible(IncompatibleNode),
     /// Another live process held this node's name throughout `join_timeout`.
     #[error(
         "the name {node} is in use: seed {seed} knows a live node of this name at {addr} \
@@ -75,6 +78,18 @@ pub enum StartError {
     /// Gossip did not start.
     #[error("gossip did not start: {0}")]
     Gossip(String),
+}
+
+/// A node whose release cannot run beside this one, and which probably has the cluster's data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this node cannot join its cluster, because the node at {addr} runs an incompatible release. \
+     Stop the deploy, and start the cluster's release here again. To upgrade from 0.1, shut the \
+     whole cluster down once, with `data_dir` or a backup: see docs/guides/operate/upgrading.md"
+)]
+pub struct IncompatibleNode {
+    /// Its address.
+    pub addr: SocketAddr,
 }
 
 impl StartError {

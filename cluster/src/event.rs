@@ -80,9 +80,9 @@ pub enum ClusterEvent {
         /// How many seeds accepted this node.
         accepted: usize,
     },
-    /// This node has ignored the gossip of a node that it does not know. That node may be a
-    /// survivor of its own cluster, which has yet to probe its seeds. Emitted only until
-    /// `join_timeout`.
+    /// This node has ignored a node that may have its cluster's data, and must not start a cluster
+    /// for now. That node is of an incompatible release, or is unknown and has yet to probe its
+    /// seeds. For unknown nodes, it is emitted only until `join_timeout`.
     StrangerIgnored,
     /// This node and another differ in keys, a setting or the version. Emitted only while fewer
     /// than `cluster_size` nodes are Up.
@@ -100,8 +100,8 @@ pub enum ClusterEvent {
     /// The wall clock has advanced further than the monotonic clock: it was set, or the machine was
     /// suspended. Cluster time does not follow the jump.
     ClockJumped,
-    /// This node cannot continue, because it has started alone beside a cluster whose release it cannot
-    /// link to.
+    /// This node cannot continue, because its cluster runs an incompatible release.
+    /// [`Cluster::incompatible_node`](crate::Cluster::incompatible_node) has the details.
     Incompatible,
     /// This node cannot continue, because another live process has taken its name.
     Superseded {

@@ -216,6 +216,7 @@ fn hello(intent: Intent, notice: Option<GoneNotice>) -> Hello {
         intent,
         expected: None,
         notice,
+        is_ready: true,
     }
 }
 

@@ -629,6 +629,7 @@ fn a_node_declared_gone_takes_an_incarnation_above_the_highest_known() {
             intent: Intent::GoneNotice,
             expected: Some(me.node.clone()),
             notice: Some(GoneNotice::new(&me, Some(highest))),
+            is_ready: true,
         };
         let mut stream = TcpStream::connect(a.addr()).await.unwrap();
         stream.write_all(&encode(&hello)).await.unwrap();

@@ -43,9 +43,13 @@ impl Core {
                 if is_seed_probe(hello) {
                     self.introductions.introduce(hello.member.origin());
                 }
+                if hello.is_ready {
+                    self.record_ready_node(&hello.member);
+                }
                 HelloReply::Accepted {
                     member: me,
                     version,
+                    is_ready: self.compatibility.is_ready,
                 }
             }
             Err(refusal) => {
@@ -83,7 +87,7 @@ impl Core {
             live_duplicate: self.live_duplicate(dialer).cloned(),
             has_capacity: self.membership.member(&dialer.node).is_some()
                 || self.stats.known_incarnations < MAX_INCARNATIONS,
-            is_ready: self.phase == Phase::Running && !self.has_just_dialed(dialer),
+            accepts_links: self.phase == Phase::Running && !self.has_just_dialed(dialer),
         };
         match check_hello(&self.me, &self.config, hello, &known) {
             // This node's members say nothing about a stranger's name or incarnation.

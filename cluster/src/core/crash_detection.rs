@@ -45,7 +45,7 @@ pub(super) struct CrashDetection {
     last_check: u64,
     /// Peers' unanswered requests, by the member to check and the peer.
     requests: BTreeMap<(Origin, Origin), Request>,
-    /// The members that are known to answer probes, with their last round-trip times.
+    /// The members that have had a link, with their last round-trip times.
     round_trips: BTreeMap<Origin, Duration>,
     is_timer_set: bool,
 }
@@ -106,7 +106,7 @@ impl CrashDetection {
         self.checks.remove(&origin);
     }
 
-    /// Forgets a member that is Gone. Returns whether its version has crash detection.
+    /// Forgets a member that is Gone. Returns whether it has had a link.
     pub(super) fn forget(&mut self, origin: Origin) -> bool {
         self.cancel(origin);
         self.round_trips.remove(&origin).is_some()
@@ -244,7 +244,7 @@ impl Core {
         check.stage = match result {
             DialResult::PortClosed(_) => Stage::Probing(probes),
             DialResult::Unreachable(_) => Stage::AwaitingRedial,
-            DialResult::Accepted(..) | DialResult::Refused(_) => {
+            DialResult::Accepted { .. } | DialResult::Refused(_) => {
                 return self.crash_detection.cancel(origin);
             }
         };
@@ -371,6 +371,7 @@ mod tests {
 
     use super::*;
     use crate::config::ClusterConfig;
+    use crate::core::fixtures::accepted_by;
     use crate::event::ClusterEvent;
     use crate::link::handshake::{Intent, PROTOCOL_MAX};
     use crate::primitives::clock::WallMs;
@@ -474,7 +475,7 @@ mod tests {
         let suspect = member("suspect", 1);
         for (port, is_evidence) in [
             (Some(DialResult::PortClosed(String::new())), true),
-            (Some(DialResult::Accepted(suspect, PROTOCOL_MAX)), false),
+            (Some(accepted_by(suspect)), false),
             // A proxy accepts and then closes.
             (Some(DialResult::Unreachable(String::new())), false),
             // The accept queue is full, or the process is paused.

@@ -34,8 +34,15 @@ const SIMULTANEOUS_DIAL_WINDOW: Duration = Duration::from_secs(1);
 /// The outcome of a dial.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DialResult {
-    /// The remote node accepted this one, with this protocol version.
-    Accepted(Member, u16),
+    /// The remote node accepted this one.
+    Accepted {
+        /// The remote node.
+        member: Member,
+        /// The protocol version for this connection.
+        version: u16,
+        /// Whether the remote node is ready.
+        is_ready: bool,
+    },
     /// The remote node refused this one.
     Refused(Refusal),
     /// The connection was refused, with this error: nothing listens there, or a firewall rejects it.
@@ -47,7 +54,15 @@ pub enum DialResult {
 impl From<HelloReply> for DialResult {
     fn from(reply: HelloReply) -> Self {
         match reply {
-            HelloReply::Accepted { member, version } => Self::Accepted(member, version),
+            HelloReply::Accepted {
+                member,
+                version,
+                is_ready,
+            } => Self::Accepted {
+                member,
+                version,
+                is_ready,
+            },
             HelloReply::Refused(refusal) => Self::Refused(refusal),
         }
     }
@@ -121,6 +136,7 @@ impl Core {
             intent,
             expected,
             notice,
+            is_ready: self.compatibility.is_ready,
         };
         self.last_dial += 1;
         let number = self.last_dial;
@@ -153,6 +169,7 @@ impl Core {
             to,
             identity,
         } = self.dials.remove(&number)?;
+        self.record_dialed_node(to, &result);
         match purpose {
             DialPurpose::Probe(seed) if self.wins_name_conflict(to, &result) => {
                 self.log.warn_duplicate_name(to);
@@ -198,13 +215,19 @@ impl Core {
             return None;
         }
         let failed = match result {
-            DialResult::Accepted(peer, _) if self.me.node > *node && self.has_link_with(&peer) => {
+            DialResult::Accepted { member: peer, .. }
+                if self.me.node > *node && self.has_link_with(&peer) =>
+            {
                 // Both nodes dialed simultaneously. Both keep the connection dialed by the smaller
                 // name.
                 self.schedule_redial(node);
                 return None;
             }
-            DialResult::Accepted(peer, version) if peer.node == *node => {
+            DialResult::Accepted {
+                member: peer,
+                version,
+                ..
+            } if peer.node == *node => {
                 let link = self.register_link(identity, &peer, version);
                 // If the peer has a new incarnation, its dialer has been replaced by now.
                 if let Some(dialer) = self
@@ -221,7 +244,9 @@ impl Core {
                 }
                 return link;
             }
-            DialResult::Accepted(peer, _) => Refusal::NotYou { actual: peer.node }.to_string(),
+            DialResult::Accepted { member: peer, .. } => {
+                Refusal::NotYou { actual: peer.node }.to_string()
+            }
             DialResult::Refused(refusal) => {
                 if let (Refusal::NotYou { actual }, Some(dialer)) =
                     (&refusal, self.dialers.get_mut(node))
@@ -229,9 +254,6 @@ impl Core {
                     dialer.found_instead = Some(actual.clone());
                 }
                 self.handle_refusal(node, identity, &refusal);
-                if matches!(refusal, Refusal::IncompatibleVersion { .. }) {
-                    self.stop_if_alone_beside(node, &refusal);
-                }
                 // A restarted seed refuses a link like this, and without UDP nothing else.
                 let has_lost_link =
                     |(member, _): (&Member, _)| self.lost_links.contains(&member.origin());

@@ -70,9 +70,13 @@ pub(super) fn probe_for(
     }
 }
 
-/// The answer of a node that accepts a probe.
+/// The answer of a ready node that accepts a probe.
 pub(super) fn accepted_by(member: Member) -> DialResult {
-    DialResult::Accepted(member, PROTOCOL_MAX)
+    DialResult::Accepted {
+        member,
+        version: PROTOCOL_MAX,
+        is_ready: true,
+    }
 }
 
 /// The result of dialing an address at which nothing answers.

@@ -10,9 +10,9 @@
 //! belong together, or by a message that names an incarnation which this node knows.
 //!
 //! A restarted seed is a stranger too. It refuses the survivors' gossip, which makes them probe
-//! their seeds at once. Releases up to 0.1.5 only probe every few seconds, so the seed also delays
-//! starting a cluster of its own. A restarted node that no seed answers could never be introduced,
-//! so it accepts the nodes that look for its name at its address.
+//! their seeds at once, and it delays starting a cluster of its own until they have. A restarted node
+//! that no seed answers could never be introduced, so it accepts the nodes that look for its name at
+//! its address.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -117,6 +117,7 @@ mod tests {
     use super::*;
     use crate::config::ClusterConfig;
     use crate::core::DialResult;
+    use crate::core::fixtures::accepted_by;
     use crate::link::handshake::{HelloReply, Intent, PROTOCOL_MAX, Refusal};
     use crate::primitives::clock::WallMs;
     use crate::primitives::id::{Incarnation, NodeId};
@@ -151,7 +152,7 @@ mod tests {
     }
 
     fn joined() -> Core {
-        started(DialResult::Accepted(seed(), PROTOCOL_MAX))
+        started(accepted_by(seed()))
     }
 
     fn refusal(core: &mut Core, from: &Member, intent: Intent, is_probe: bool) -> Option<Refusal> {
@@ -162,6 +163,7 @@ mod tests {
             intent,
             expected: (!is_probe).then(|| core.me.node.clone()),
             notice: None,
+            is_ready: true,
         };
         match core.handle_hello(&hello, PROTOCOL_MAX) {
             HelloReply::Accepted { .. } => None,
@@ -280,7 +282,7 @@ mod tests {
         let before = core.last_dial;
         for _ in 0..3 {
             core.handle_gossip_refused(NOW);
-            let restarted = DialResult::Accepted(member("b", 6, 2), PROTOCOL_MAX);
+            let restarted = accepted_by(member("b", 6, 2));
             core.handle_dial_result(NOW, before + 1, restarted);
         }
         assert_eq!(core.last_dial, before + 1);

@@ -65,6 +65,7 @@ use self::clock_sync::ClockSync;
 use self::crash_detection::CrashDetection;
 pub use self::dialing::DialResult;
 use self::dialing::{Dialer, PendingDial};
+use self::incompatible_nodes::Compatibility;
 use self::introductions::Introductions;
 use self::isolation::Isolation;
 pub use self::leave::LeaveOutcome;
@@ -160,6 +161,10 @@ enum Timer {
     Leave,
     /// Probe the members that may have crashed.
     CrashChecks,
+    /// Complete the start of a node without seeds, unless it has met an incompatible node.
+    EndListening,
+    /// Stop, if this node has met an incompatible node and still no ready one.
+    StopIfIncompatible,
 }
 
 /// The cluster protocol state of one node.
@@ -190,6 +195,7 @@ pub struct Core {
     notices: BTreeSet<Origin>,
     seeds: Seeds,
     introductions: Introductions,
+    compatibility: Compatibility,
     /// This node must take an incarnation above this one.
     reincarnate_above: Option<Incarnation>,
     reincarnated_at: Option<Duration>,
@@ -235,6 +241,7 @@ impl Core {
             notices: BTreeSet::new(),
             seeds: Seeds::new(&config.seeds),
             introductions: Introductions::default(),
+            compatibility: Compatibility::default(),
             reincarnate_above: None,
             reincarnated_at: None,
             is_superseded: false,
@@ -321,6 +328,8 @@ impl Core {
                 Timer::Reincarnate => self.reincarnate_if_requested(),
                 Timer::Leave => {}
                 Timer::CrashChecks => self.advance_checks(),
+                Timer::EndListening => self.end_listening(),
+                Timer::StopIfIncompatible => self.stop_if_incompatible(),
             }
         }
     }
@@ -481,7 +490,7 @@ impl Core {
         }
         self.remove_dialer(member);
         self.stalls.forget(member.origin());
-        // An older version keeps using its lease when it reincarnates without a restart.
+        // Only a member that has had a link can hold a lease from this node.
         if self.crash_detection.forget(member.origin()) && reason == GoneReason::Superseded {
             self.emit(ClusterEvent::MemberCrashed(member.origin()));
         }

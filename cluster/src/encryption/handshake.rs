@@ -156,7 +156,7 @@ fn builder<'a>(crypto: &'a Crypto, key: &'a ClusterKey) -> io::Result<Builder<'a
 
 /// Encodes the refusal for a process without a key, in the protocol that it uses.
 fn missing_key_reply(versions: Versions) -> Vec<u8> {
-    if client_handshake::VERSIONS.common(versions).is_some() {
+    if client_handshake::is_client(versions) {
         return client_handshake::encode(&ClientHelloReply::Refused(ClientRefusal::NeedsKey));
     }
     encode(&HelloReply::Refused(key_mismatch(

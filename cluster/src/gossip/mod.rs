@@ -41,6 +41,10 @@ use crate::primitives::probe::Probe;
 /// period.
 const FORGET_DEAD_AFTER: Duration = Duration::from_secs(30);
 
+/// The end of the cluster's id in gossip. It changes only in a release that cannot run beside the one
+/// before, whose nodes must never list each other as members.
+const CLUSTER_ID_SUFFIX: &str = " gossip=2";
+
 /// The key that a node sets when it leaves gracefully.
 const LEFT_KEY: &str = "left";
 
@@ -48,8 +52,7 @@ const LEFT_KEY: &str = "left";
 /// origins.
 const BROKEN_KEY: &str = "broken";
 
-/// The key that lists the working links that may bypass a broken one, in the same format. Nodes
-/// before 0.1.9 neither publish nor read it.
+/// The key that lists the working links that may bypass a broken one, in the same format.
 const WORKING_KEY: &str = "working";
 
 /// The key under which a node publishes its version.
@@ -96,6 +99,8 @@ pub(crate) enum StrangerMessage {
     Gossip { listed: Vec<Member>, message: Bytes },
     /// The sender has refused this node's gossip for that reason.
     Refusal,
+    /// Gossip of a cluster with this name and an incompatible release.
+    Incompatible,
 }
 
 /// A gossip message that is carried over a link (the TCP fallback).
@@ -132,7 +137,8 @@ impl Gossip {
             datagrams: Arc::clone(&datagrams),
             counters,
             known: Arc::clone(&known),
-            cluster: cluster_id(config).into(),
+            cluster: config.cluster.as_str().into(),
+            cluster_id: cluster_id(config).into(),
             senders,
             delivered: Arc::new(Mutex::new(Some(receiver))),
         };
@@ -367,7 +373,8 @@ fn parse_origins(text: &str) -> BTreeSet<Origin> {
     origins.take(MAX_BROKEN_LINKS).map(Origin).collect()
 }
 
-/// Nodes of another cluster, and those with other settings, do not take part in the gossip.
+/// Nodes of another cluster, with other settings or of an incompatible release do not take part in
+/// the gossip.
 fn cluster_id(config: &ClusterConfig) -> String {
     let settings = config
         .alike
@@ -375,7 +382,15 @@ fn cluster_id(config: &ClusterConfig) -> String {
         .map(|(setting, value)| format!(" {setting}={value}"));
     std::iter::once(config.cluster.clone())
         .chain(settings)
+        .chain([CLUSTER_ID_SUFFIX.to_owned()])
         .collect()
+}
+
+/// Whether an id is that of the cluster `name` under an incompatible release, with any settings.
+fn is_incompatible_id(id: &str, name: &str) -> bool {
+    let is_setting = |text: &str| text.split(' ').next().is_some_and(|it| it.contains('='));
+    let has_name = |rest: &str| rest.is_empty() || rest.strip_prefix(' ').is_some_and(is_setting);
+    id.strip_prefix(name).is_some_and(has_name) && !id.ends_with(CLUSTER_ID_SUFFIX)
 }
 
 fn chitchat_config(config: &ClusterConfig, me: &Member) -> ChitchatConfig {

@@ -19,7 +19,10 @@ use tokio::time::Instant;
 use tracing::{debug, error};
 
 use super::digest::{KnownIds, digest_ids};
-use super::{FORGET_DEAD_AFTER, FallbackMessage, GossipSenders, StrangerMessage, parse_member};
+use super::{
+    FORGET_DEAD_AFTER, FallbackMessage, GossipSenders, StrangerMessage, is_incompatible_id,
+    parse_member,
+};
 use crate::core::tcp_fallback::{GossipRoute, TcpFallback};
 use crate::network::Datagrams;
 use crate::primitives::addr::canonical;
@@ -55,7 +58,9 @@ pub(super) struct GossipTransport {
     pub(super) datagrams: Arc<dyn Datagrams>,
     pub(super) counters: Arc<DatagramCounters>,
     pub(super) known: Arc<KnownIds>,
+    /// The cluster's name.
     pub(super) cluster: Arc<str>,
+    pub(super) cluster_id: Arc<str>,
     pub(super) senders: GossipSenders,
     /// Taken by the only socket that is opened.
     pub(super) delivered: Arc<Mutex<Option<mpsc::Receiver<DeliveredMessage>>>>,
@@ -243,6 +248,12 @@ impl GossipTransport {
         if ids.is_empty() || self.known.contains_any(&ids) {
             return None;
         }
+        if let Ok(ChitchatMessage::Syn { cluster_id, .. }) =
+            ChitchatMessage::deserialize(&mut &*bytes)
+            && is_incompatible_id(&cluster_id, &self.cluster)
+        {
+            return Some(StrangerMessage::Incompatible);
+        }
         self.decode(bytes).ok()?;
         let parse_id = |mut id| parse_member(&ChitchatId::deserialize(&mut id).ok()?);
         Some(StrangerMessage::Gossip {
@@ -257,7 +268,7 @@ impl GossipTransport {
         }
         let message = ChitchatMessage::deserialize(&mut &*bytes).map_err(|_| "it is not gossip")?;
         match &message {
-            ChitchatMessage::Syn { cluster_id, .. } if **cluster_id != *self.cluster => {
+            ChitchatMessage::Syn { cluster_id, .. } if **cluster_id != *self.cluster_id => {
                 return Err("it comes from another cluster");
             }
             ChitchatMessage::BadCluster => return Err("its sender belongs to another cluster"),
@@ -298,6 +309,8 @@ mod tests {
     use crate::gossip::Gossip;
     use crate::gossip::digest::DIGEST_VERSIONS_BYTES;
 
+    const DEMO: &str = "demo rhythm=slow gossip=2";
+
     /// Receives these errors, and after them only valid gossip.
     #[derive(Default)]
     struct FailingDatagrams(Mutex<Vec<ErrorKind>>);
@@ -323,7 +336,7 @@ mod tests {
                 if let Some(error) = self.0.lock().unwrap().pop() {
                     return Err(error.into());
                 }
-                let gossip = syn("demo", (0..1).map(id));
+                let gossip = syn(DEMO, (0..1).map(id));
                 buffer[..gossip.len()].copy_from_slice(&gossip);
                 Ok((gossip.len(), self.local_addr()?))
             }
@@ -338,6 +351,7 @@ mod tests {
             counters: Arc::default(),
             known: Arc::default(),
             cluster: "demo".into(),
+            cluster_id: DEMO.into(),
             senders: Gossip::channels().0,
             delivered: Arc::default(),
         }
@@ -373,7 +387,7 @@ mod tests {
                 delivered: Arc::new(Mutex::new(Some(mpsc::channel(1).1))),
                 ..transport()
             };
-            transport.parse(&syn("demo", (0..1).map(id))).unwrap();
+            transport.parse(&syn(DEMO, (0..1).map(id))).unwrap();
             let mut socket = transport.open(([127, 0, 0, 1], 1).into()).await.unwrap();
             let start = Instant::now();
             socket.recv().await.unwrap();
@@ -391,7 +405,7 @@ mod tests {
         let mut socket = transport.open(peer).await.unwrap();
         // The header of an acknowledgement, and the end of its delta.
         let empty = [&45_139_u16.to_le_bytes()[..], &[0, 2, 0]].concat();
-        for (bytes, sent) in [(empty, 0), (syn("demo", (0..1).map(id)), 1)] {
+        for (bytes, sent) in [(empty, 0), (syn(DEMO, (0..1).map(id)), 1)] {
             let message = transport.decode(&bytes).unwrap();
             socket.send(peer, message).await.unwrap();
             assert_eq!(transport.counters.sent.load(Ordering::Relaxed), sent);
@@ -401,34 +415,53 @@ mod tests {
     #[test]
     fn only_gossip_of_this_cluster_is_accepted() {
         let transport = transport();
-        assert!(transport.parse(&syn("demo", (0..3).map(id))).is_ok());
+        assert!(transport.parse(&syn(DEMO, (0..3).map(id))).is_ok());
         assert_eq!(
-            transport.parse(&syn("prod", (0..3).map(id))),
+            transport.parse(&syn("prod gossip=2", (0..3).map(id))),
             Err("it comes from another cluster")
         );
         assert_eq!(transport.parse(b"GET / HTTP/1.1"), Err("it is not gossip"));
     }
 
     #[test]
+    fn gossip_is_incompatible_if_it_has_this_name_and_another_suffix() {
+        for (cluster_id, expected) in [
+            ("demo", true),
+            ("demo rhythm=slow", true),
+            ("demo rhythm=fast", true),
+            ("demo rhythm=slow gossip=3", true),
+            (DEMO, false),
+            ("demo rhythm=fast gossip=2", false),
+            ("demo2 rhythm=slow", false),
+            ("demo 2 rhythm=slow", false),
+            ("prod rhythm=slow", false),
+        ] {
+            let message = transport().parse_stranger(&syn(cluster_id, (0..1).map(id)));
+            let is_incompatible = matches!(message, Some(StrangerMessage::Incompatible));
+            assert_eq!(is_incompatible, expected, "{cluster_id}");
+        }
+    }
+
+    #[test]
     fn datagrams_fill_the_membership_up_to_the_cap_and_not_one_past_it() {
         let transport = transport();
-        assert!(transport.parse(&syn("demo", (0..400).map(id))).is_ok());
+        assert!(transport.parse(&syn(DEMO, (0..400).map(id))).is_ok());
         assert!(
             transport
-                .parse(&syn("demo", (200..HARD_MAX_INCARNATIONS).map(id)))
+                .parse(&syn(DEMO, (200..HARD_MAX_INCARNATIONS).map(id)))
                 .is_ok()
         );
-        let over = syn("demo", std::iter::once(id(HARD_MAX_INCARNATIONS)));
+        let over = syn(DEMO, std::iter::once(id(HARD_MAX_INCARNATIONS)));
         assert_eq!(
             transport.parse(&over),
             Err("it would exceed the limit on incarnations")
         );
-        assert!(transport.parse(&syn("demo", (0..400).map(id))).is_ok());
+        assert!(transport.parse(&syn(DEMO, (0..400).map(id))).is_ok());
     }
 
     #[test]
     fn a_full_membership_fits_into_one_datagram() {
-        let full = syn("demo", (0..HARD_MAX_INCARNATIONS).map(id));
+        let full = syn(DEMO, (0..HARD_MAX_INCARNATIONS).map(id));
         assert!(full.len() < MAX_DATAGRAM_BYTES, "{} bytes", full.len());
     }
 

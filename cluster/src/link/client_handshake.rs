@@ -1,10 +1,9 @@
 //! The client handshake.
 //!
 //! A client is a process that is not a member: it does not gossip, has no replica and is never
-//! dialed. Clients use their own protocol versions, from 101, in which the body of the first
-//! message begins with the dialer's role. A node that supports none of them refuses the client
-//! based on the version range alone, and reports its own range. The layer above defines everything
-//! that follows the handshake.
+//! dialed. Clients use their own protocol versions, from 101 to 200, in which the body of the first
+//! message begins with the dialer's role. A node that supports none of a client's versions replies
+//! with only its own range. The layer above defines everything that follows the handshake.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +12,15 @@ use crate::primitives::codec;
 use crate::primitives::id::NodeId;
 
 /// The client protocol versions that this build supports, as a node and as a client.
-pub const VERSIONS: Versions = Versions { min: 101, max: 101 };
+pub const VERSIONS: Versions = Versions { min: 102, max: 102 };
+
+/// The versions that are reserved for clients.
+const RESERVED_VERSIONS: Versions = Versions { min: 101, max: 200 };
+
+/// Whether a dialer with these versions is a client, of any release.
+pub fn is_client(versions: Versions) -> bool {
+    RESERVED_VERSIONS.common(versions).is_some()
+}
 
 /// The dialer's role. Variants are encoded by position: append, never reorder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,7 +115,7 @@ mod tests {
         let bytes = encode(&Role::Client {
             cluster: "demo".into(),
         });
-        assert_eq!(bytes, *b"\x89hdcnt\r\n\x65\0\x65\0\x07\0\x01\x00\x04demo");
+        assert_eq!(bytes, *b"\x89hdcnt\r\n\x66\0\x66\0\x07\0\x01\x00\x04demo");
         let (prefix, body) = bytes.split_first_chunk::<PREFIX_BYTES>().unwrap();
         assert_eq!(decode_prefix(prefix), Ok((VERSIONS, body.len())));
         assert_eq!(
@@ -137,6 +144,7 @@ mod tests {
 
     #[test]
     fn client_and_node_protocol_versions_do_not_overlap() {
-        assert_eq!(VERSIONS.common(Versions::OURS), None);
+        assert!(is_client(VERSIONS) && !is_client(Versions::OURS));
+        assert!(!is_client(crate::encryption::ENCRYPTED_VERSIONS));
     }
 }

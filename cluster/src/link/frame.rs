@@ -79,12 +79,12 @@ impl ControlFrame {
             Self::Ping(number) => [&[4], &number.to_le_bytes()[..]].concat().into(),
             Self::Gossip(message) => [&[6], &message[..]].concat().into(),
             Self::CheckRequest { member, check } => {
-                [&[8], &member.0.to_le_bytes()[..], &check.to_le_bytes()]
+                [&[7], &member.0.to_le_bytes()[..], &check.to_le_bytes()]
                     .concat()
                     .into()
             }
             Self::CheckConfirmed { member, check } => {
-                [&[9], &member.0.to_le_bytes()[..], &check.to_le_bytes()]
+                [&[8], &member.0.to_le_bytes()[..], &check.to_le_bytes()]
                     .concat()
                     .into()
             }
@@ -93,7 +93,7 @@ impl ControlFrame {
                 wall,
                 correction: Correction { by_ms, status },
             } => [
-                &[7, *status as u8],
+                &[5, *status as u8],
                 &by_ms.to_le_bytes()[..],
                 &ping.to_le_bytes(),
                 &wall.0.to_le_bytes(),
@@ -115,14 +115,13 @@ impl ControlFrame {
             [4, number @ ..] if let Ok(number) = number.try_into() => {
                 Ok(Self::Ping(u64::from_le_bytes(number)))
             }
-            // 5 is retired.
+            [5, fields @ ..] if let Some(pong) = parse_pong(fields) => Ok(pong),
             [6, message @ ..] => Ok(Self::Gossip(Bytes::copy_from_slice(message))),
-            [7, fields @ ..] if let Some(pong) = parse_pong(fields) => Ok(pong),
-            [8, numbers @ ..] if let Some((member, check)) = parse_u64_pair(numbers) => {
+            [7, numbers @ ..] if let Some((member, check)) = parse_u64_pair(numbers) => {
                 let member = Origin(member);
                 Ok(Self::CheckRequest { member, check })
             }
-            [9, numbers @ ..] if let Some((member, check)) = parse_u64_pair(numbers) => {
+            [8, numbers @ ..] if let Some((member, check)) = parse_u64_pair(numbers) => {
                 let member = Origin(member);
                 Ok(Self::CheckConfirmed { member, check })
             }

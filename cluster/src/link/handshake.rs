@@ -20,12 +20,12 @@ use crate::primitives::limits::{
 };
 use crate::primitives::member::Member;
 
-/// The oldest link protocol version that this build supports, which is that of release 0.1.5. Clients
-/// have their own [versions](super::client_handshake::VERSIONS).
-pub const PROTOCOL_MIN: u16 = 8;
+/// The oldest link protocol version that this build supports. Clients have their own
+/// [versions](super::client_handshake::VERSIONS).
+pub const PROTOCOL_MIN: u16 = 13;
 
 /// The newest link protocol version that this build supports.
-pub const PROTOCOL_MAX: u16 = 12;
+pub const PROTOCOL_MAX: u16 = 13;
 
 /// What every handshake message begins with.
 const MAGIC: [u8; 8] = *b"\x89hdcnt\r\n";
@@ -67,7 +67,8 @@ pub enum Intent {
     GoneNotice,
 }
 
-/// The dialer's handshake message.
+/// The dialer's handshake message. Its first three fields are the same in every version, for
+/// [`decode_dialer`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// The dialer's cluster.
@@ -82,6 +83,8 @@ pub struct Hello {
     pub expected: Option<NodeId>,
     /// Set if the dialer no longer accepts the acceptor's incarnation.
     pub notice: Option<GoneNotice>,
+    /// Whether the dialer is ready, that is, has its cluster's data.
+    pub is_ready: bool,
 }
 
 /// A notice that the sender no longer accepts an incarnation, because it is Gone or a higher one of
@@ -114,6 +117,8 @@ pub enum HelloReply {
         member: Member,
         /// The protocol version for this connection.
         version: u16,
+        /// Whether the acceptor is ready, that is, has its cluster's data.
+        is_ready: bool,
     },
     /// The dialer is refused, and the acceptor closes the connection.
     Refused(Refusal),
@@ -152,8 +157,8 @@ pub enum Refusal {
     /// No protocol version in common.
     #[error(
         "it supports link protocol versions {min} to {max}, and this node supports {PROTOCOL_MIN} \
-         to {PROTOCOL_MAX}; {}",
-        upgrade_advice(*.max)
+         to {PROTOCOL_MAX}, so the two releases cannot run in one cluster; see \
+         docs/guides/operate/upgrading.md"
     )]
     IncompatibleVersion {
         /// The acceptor's oldest version.
@@ -221,15 +226,6 @@ pub enum Refusal {
     OtherKey,
 }
 
-/// What to do about a node whose newest version is `max`, and that has none in common with this one.
-fn upgrade_advice(max: u16) -> &'static str {
-    if max < PROTOCOL_MIN {
-        "it runs a release before 0.1.5, so upgrade all nodes to 0.1.8 first, and then to this release"
-    } else {
-        "upgrade this node, as the changelog of the newer release describes"
-    }
-}
-
 /// What the acceptor knows about the dialer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DialerInfo {
@@ -243,7 +239,7 @@ pub struct DialerInfo {
     /// Whether the dialer may be added: its name is that of a member, or the cluster is not full.
     pub has_capacity: bool,
     /// Whether this node accepts links.
-    pub is_ready: bool,
+    pub accepts_links: bool,
 }
 
 /// Decides whether to accept a hello.
@@ -297,7 +293,7 @@ pub fn check_hello(
     if !known.has_capacity {
         return Err(Refusal::ClusterFull);
     }
-    if hello.intent == Intent::Link && !known.is_ready {
+    if hello.intent == Intent::Link && !known.accepts_links {
         return Err(Refusal::Unready);
     }
     Ok(())
@@ -421,6 +417,13 @@ pub fn decode_hello(body: &[u8]) -> Result<Hello, HandshakeError> {
     Ok(hello)
 }
 
+/// Reads the dialer's cluster and identity from a hello of any protocol version.
+pub fn decode_dialer(mut body: &[u8]) -> Option<(String, Member)> {
+    let (cluster, _settings, member): (_, BTreeMap<String, String>, _) =
+        codec::decode_next_versioned(&mut body).ok()?;
+    Some((cluster, member))
+}
+
 /// Reads the body of an answer.
 ///
 /// # Errors
@@ -476,6 +479,7 @@ mod tests {
             intent,
             expected: None,
             notice: None,
+            is_ready: false,
         }
     }
 
@@ -485,7 +489,7 @@ mod tests {
             is_gone: false,
             live_duplicate: None,
             has_capacity: true,
-            is_ready: true,
+            accepts_links: true,
         }
     }
 
@@ -625,15 +629,27 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_which_node_to_upgrade_and_how() {
-        for (min, max, advice) in [
-            (1, PROTOCOL_MIN - 1, "upgrade all nodes to 0.1.8 first"),
-            (PROTOCOL_MAX + 1, PROTOCOL_MAX + 5, "upgrade this node"),
-        ] {
+    fn a_refusal_names_the_versions_of_both_nodes_and_the_upgrade_guide() {
+        for (min, max) in [(8, PROTOCOL_MIN - 1), (PROTOCOL_MAX + 1, PROTOCOL_MAX + 5)] {
             assert_eq!(Versions::OURS.common(Versions { min, max }), None);
             let text = Refusal::IncompatibleVersion { min, max }.to_string();
-            assert!(text.contains(advice), "{text}");
+            let ranges = [(min, max), (PROTOCOL_MIN, PROTOCOL_MAX)];
+            for (min, max) in ranges {
+                assert!(text.contains(&format!("{min} to {max}")), "{text}");
+            }
+            assert!(text.contains("upgrading.md"), "{text}");
         }
+    }
+
+    #[test]
+    fn the_dialer_is_read_from_a_hello_with_fewer_or_more_fields() {
+        let dialer = member("b", 1, 2);
+        let body = codec::encode(&hello(dialer.clone(), Intent::Join));
+        for other in [&body[..body.len() - 1], &[&body[..], b"more"].concat()] {
+            assert!(decode_hello(other).is_err());
+            assert_eq!(decode_dialer(other), Some(("demo".into(), dialer.clone())));
+        }
+        assert_eq!(decode_dialer(&body[..5]), None);
     }
 
     #[test]
@@ -650,6 +666,7 @@ mod tests {
                 incarnation: Incarnation(u64::MAX),
                 highest: Incarnation(u64::MAX),
             }),
+            is_ready: true,
         };
         let bytes = encode(&longest);
         assert!(bytes.len() < MAX_HANDSHAKE_BYTES / 2);
@@ -703,6 +720,7 @@ mod tests {
             encode(&HelloReply::Accepted {
                 member,
                 version: PROTOCOL_MAX,
+                is_ready: true,
             }),
         ]
     }
@@ -763,6 +781,10 @@ mod tests {
                 let body = damage.apply(&valid[PREFIX_BYTES..]);
                 assert_malformed_or_round_trips(decode_hello, &body);
                 assert_malformed_or_round_trips(decode_reply, &body);
+                let dialer = decode_dialer(&body);
+                if let Ok(hello) = decode_hello(&body) {
+                    prop_assert_eq!(dialer, Some((hello.cluster, hello.member)));
+                }
                 assert_malformed_or_round_trips(client_handshake::decode_role, &body);
                 assert_malformed_or_round_trips(client_handshake::decode_reply, &body);
                 if let Ok(received) = decode_hello(&body)

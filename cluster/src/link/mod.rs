@@ -7,7 +7,6 @@
 //! [`handshake`], [`client_handshake`], [`outbox`]. Other threads write to an idle link through its
 //! [`DirectWriter`].
 
-mod capabilities;
 pub mod client_handshake;
 pub mod direct_write;
 pub mod frame;
@@ -26,7 +25,6 @@ use tokio::sync::Notify;
 use crate::config::ClusterConfig;
 use crate::primitives::knobs::Knob;
 use crate::primitives::member::Member;
-pub use capabilities::{Capabilities, Capability};
 use direct_write::DirectWriter;
 pub use frame::Class;
 use outbox::Outbox;

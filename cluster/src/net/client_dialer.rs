@@ -145,7 +145,8 @@ impl ClientDialer {
                 Ok((_, versions, _)) if VERSIONS.common(versions).is_none() => {
                     reason = format!(
                         "the node there supports protocol versions {} to {}, and clients need \
-                         version {}; upgrade the older of the two",
+                         version {}; upgrade the older of the two, because a client must be of \
+                         a release that could join the cluster",
                         versions.min, versions.max, VERSIONS.max
                     );
                 }

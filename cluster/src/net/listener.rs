@@ -23,7 +23,8 @@ use super::{Listener, Stream, session};
 use crate::encryption::{is_encrypted, key_mismatch};
 use crate::link::client_handshake::{self, ClientHelloReply, decode_role};
 use crate::link::handshake::{
-    Hello, HelloReply, Intent, PREFIX_BYTES, Refusal, Versions, decode_hello, decode_prefix, encode,
+    Hello, HelloReply, Intent, PREFIX_BYTES, Refusal, Versions, decode_dialer, decode_hello,
+    decode_prefix, encode, frame,
 };
 use crate::primitives::limits::{
     CLIENT_FRAME_BYTES, MAX_PENDING_HANDSHAKES, MAX_PENDING_PER_ADDRESS,
@@ -196,35 +197,43 @@ async fn handshake(
         if client_handshake::VERSIONS.common(versions).is_some() {
             return client_handshake(hub, stream, from, &body).await;
         }
+        if client_handshake::is_client(versions) {
+            return refuse_client_version(hub, stream, from, versions).await;
+        }
         if is_encrypted(versions) {
             let refusal = key_mismatch("not set", "set");
             hub.drive(|core, _| core.record_refusal(&from.to_string(), &refusal));
-            return refuse(stream, &HelloReply::Refused(refusal)).await;
+            return refuse(stream, &encode(&HelloReply::Refused(refusal))).await;
         }
-        let hello = decode_hello(&body).ok();
-        hub.drive(|core, now| core.handle_incompatible_hello(now, from, versions, hello.as_ref()));
+        let dialer = decode_dialer(&body);
+        hub.drive(|core, now| core.handle_incompatible_hello(now, from, versions, dialer));
         let Versions { min, max } = Versions::OURS;
         let refusal = Refusal::IncompatibleVersion { min, max };
-        return refuse(stream, &HelloReply::Refused(refusal)).await;
+        return refuse(stream, &encode(&HelloReply::Refused(refusal))).await;
     };
     let hello = decode_hello(&body).map_err(|error| error.to_string())?;
-    match hub.drive(|core, _| core.handle_hello(&hello, version)) {
-        HelloReply::Accepted {
-            member: me,
-            version,
-        } => {
-            stream
-                .write_all(&encode(&HelloReply::Accepted {
-                    member: me.clone(),
-                    version,
-                }))
-                .await
-                .map_err(describe)?;
-            stream.flush().await.map_err(describe)?;
-            Ok(HandshakeOutcome::Node(me, Box::new(hello), version))
-        }
-        refused @ HelloReply::Refused(_) => refuse(stream, &refused).await,
+    let reply = hub.drive(|core, _| core.handle_hello(&hello, version));
+    let HelloReply::Accepted { member: me, .. } = &reply else {
+        return refuse(stream, &encode(&reply)).await;
+    };
+    stream.write_all(&encode(&reply)).await.map_err(describe)?;
+    stream.flush().await.map_err(describe)?;
+    Ok(HandshakeOutcome::Node(me.clone(), Box::new(hello), version))
+}
+
+/// Replies with the client versions of this build, from which the client makes its error.
+async fn refuse_client_version(
+    hub: &Hub,
+    stream: &mut Box<dyn Stream>,
+    from: SocketAddr,
+    Versions { min, max }: Versions,
+) -> Result<HandshakeOutcome, String> {
+    hub.update_stats(|stats| stats.refused_clients += 1);
+    if hub.should_log_once(format!("refused a client at {}: {min} {max}", from.ip())) {
+        warn!(node = %hub.config.node, addr = %from, "refused a client of an incompatible release at {}, which \
+            supports protocol versions {min} to {max}; give emitters and the CLI the release of the nodes", from.ip());
     }
+    refuse(stream, &frame(client_handshake::VERSIONS, &[])).await
 }
 
 async fn client_handshake(
@@ -271,12 +280,9 @@ async fn client_handshake(
     Ok(outcome)
 }
 
-async fn refuse(
-    stream: &mut Box<dyn Stream>,
-    reply: &HelloReply,
-) -> Result<HandshakeOutcome, String> {
+async fn refuse(stream: &mut Box<dyn Stream>, reply: &[u8]) -> Result<HandshakeOutcome, String> {
     stream
-        .write_all(&encode(reply))
+        .write_all(reply)
         .await
         .map_err(|error| error.to_string())?;
     stream.shutdown().await.map_err(|error| error.to_string())?;

@@ -296,14 +296,14 @@ mod tests {
         );
     }
 
-    /// The rule by which released nodes read a name: 1 to 32 bytes.
-    fn released_node_reads(name: &str) -> bool {
+    /// The rule for a name on the wire and in stored data: 1 to 32 bytes.
+    fn is_valid_when_encoded(name: &str) -> bool {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | ':' | '-');
         (1..=32).contains(&name.len()) && name.chars().all(is_allowed)
     }
 
     #[test]
-    fn a_shortened_name_is_valid_for_released_nodes_and_identifies_the_same_node() {
+    fn a_shortened_name_fits_the_encoding_and_identifies_the_same_node() {
         let node = NodeId::new(POD).unwrap();
         let incarnation = Incarnation(7);
         let member = Member {
@@ -313,7 +313,7 @@ mod tests {
         };
         let sent = codec::encode(&member);
         let (name, ..): (String, u64, std::net::SocketAddr) = codec::decode(&sent).unwrap();
-        assert!(released_node_reads(&name), "{name}");
+        assert!(is_valid_when_encoded(&name), "{name}");
         let read: Member = codec::decode(&sent).unwrap();
         assert_eq!(read, member);
         assert_eq!(read.origin(), member.origin());

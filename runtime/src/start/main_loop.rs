@@ -126,12 +126,18 @@ impl Runner {
                 self.node.member_cache.update_me(me);
             }
             PresenceEvent::Superseded(by) => return Some(StopReason::Superseded { by }),
-            PresenceEvent::Incompatible => return Some(StopReason::Failed),
+            PresenceEvent::Incompatible => {
+                // This node may have become ready since the event.
+                let reason = self.cluster.incompatible_node()?.to_string();
+                tracing::error!(target: LOG_TARGET, node = %self.node.me().node, "{reason}");
+                return Some(StopReason::Incompatible { reason });
+            }
         }
         None
     }
 
     fn set_ready(&mut self, by: ReadyBy) {
+        self.cluster.mark_ready();
         self.ready.send_replace(Some(by));
         self.serve_clients();
     }

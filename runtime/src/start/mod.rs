@@ -56,6 +56,9 @@ impl NodeBuilder {
     /// Starts the node on its own thread. Returns once the node is listening and has contacted its
     /// seeds once. Use [`Node::ready`] to wait until it has caught up with the cluster.
     ///
+    /// A node with a fixed port and no seeds first listens for a running cluster of an incompatible
+    /// release: by default for 0.3 seconds on loopback, and otherwise for up to three.
+    ///
     /// In a simulation, it returns the node of the simulated machine instead.
     ///
     /// # Errors
@@ -86,7 +89,9 @@ impl NodeBuilder {
             ));
         }
         let config = self.config.with_advertised_ip()?;
-        let joining = JoinConfig::new(&config)?;
+        let mut joining = JoinConfig::new(&config)?;
+        // A port that the system chooses is no other node's seed.
+        joining.cluster.listens_before_start = joining.cluster.listen.port() != 0;
         let files = open_files::raise_limit(NODE_FILES);
         if files < NODE_FILES {
             tracing::warn!(

@@ -27,9 +27,6 @@ use crate::primitives::id::Origin;
 use crate::primitives::limits::MAX_BROKEN_LINKS;
 use crate::primitives::member::Member;
 
-/// Older versions withdraw their report during each link that stalls, so the member would flap.
-const MIN_VERSION: [u64; 3] = [0, 1, 8];
-
 /// Within so many detection times, a member that has come Up reports its broken links.
 const FIRST_REPORT_DETECTION_TIMES: u32 = 4;
 
@@ -120,9 +117,7 @@ impl Core {
                     || self.reachability.is_broken(member) && !self.has_link_with(member))
         };
         let mut suspects: Vec<Member> = live().filter(is_suspect).cloned().collect();
-        let is_current =
-            |member: &Member| (self.membership.version(&member.node)).is_some_and(has_isolation);
-        if suspects.is_empty() || !live().all(is_current) {
+        if suspects.is_empty() {
             return Vec::new();
         }
         let connected = self.connected_members(|_, _| true);
@@ -153,11 +148,4 @@ impl Core {
         }
         connected
     }
-}
-
-fn has_isolation(version: &str) -> bool {
-    let numbers = version.split(['.', '-', '+']);
-    numbers
-        .map_while(|number| number.parse::<u64>().ok())
-        .ge(MIN_VERSION)
 }

@@ -30,7 +30,6 @@ enum Loss {
 
 struct Node {
     core: Core,
-    version: &'static str,
     report: BTreeSet<Origin>,
     working_links: BTreeSet<Origin>,
     /// The changes that it has emitted, with the member's origin.
@@ -70,7 +69,6 @@ impl Network {
         core.handle_gossip_started();
         self.nodes.push(Node {
             core,
-            version: crate::VERSION,
             report: BTreeSet::new(),
             working_links: BTreeSet::new(),
             changes: Vec::new(),
@@ -133,7 +131,7 @@ impl Network {
                 left: false,
                 broken_links: Some(node.report.clone()),
                 working_links: node.working_links.clone(),
-                version: Some(node.version.to_owned()),
+                version: None,
                 zone: None,
             })
             .collect();
@@ -354,23 +352,5 @@ fn only_two_nodes_that_are_half_of_all_isolate_others() {
             let expected = usize::from(is_isolated && index < healthy) * (nodes - healthy);
             assert_eq!(down, expected, "n{index} with {healthy} of {nodes}");
         }
-    }
-}
-
-#[test]
-fn no_node_is_isolated_while_one_runs_an_older_version() {
-    for (version, is_isolated) in [
-        ("0.1.7", false),
-        ("unknown", false),
-        ("0.1.8", true),
-        ("0.1.10", true),
-        ("1.0.0-rc.1", true),
-    ] {
-        let mut network = Network::of(3);
-        network.nodes[1].version = version;
-        network.impair(2, Some(Loss::Everything), None);
-        network.run(11);
-        let is_up = network.nodes[0].core.is_up(&peer(2).node);
-        assert_eq!(is_up, !is_isolated, "{version}");
     }
 }

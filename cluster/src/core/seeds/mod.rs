@@ -311,7 +311,7 @@ impl Core {
             DialResult::PortClosed(_) | DialResult::Refused(Refusal::Yourself)
         );
         let outcome = match result {
-            DialResult::Accepted(member, _) => {
+            DialResult::Accepted { member, .. } => {
                 let addrs = &mut self.seeds.all[seed].addrs;
                 addrs.record_answer(addr, member.clone());
                 // The member may crash or leave before this round ends.
@@ -582,11 +582,7 @@ mod tests {
         config.cluster_size = 2;
         let mut core = Core::new(Rc::new(config), Duration::ZERO, WallMs(0), 1);
         core.start();
-        core.handle_dial_result(
-            Duration::ZERO,
-            core.last_dial,
-            DialResult::Accepted(seed.clone(), PROTOCOL_MAX),
-        );
+        core.handle_dial_result(Duration::ZERO, core.last_dial, accepted_by(seed.clone()));
         core.handle_gossip_started();
         assert!(
             core.handle_accepted(Duration::ZERO, &core.me.clone(), &seed, PROTOCOL_MAX)

@@ -30,8 +30,8 @@ impl Core {
         self.probe_seeds();
     }
 
-    /// Starts the node after the first round, unless its name is in use, every seed refuses it, or
-    /// `require_join` is set and no seed has accepted it.
+    /// Starts the node after the first round, unless its name is in use, every seed refuses it, its
+    /// cluster runs an incompatible release, or `require_join` is set and no seed has accepted it.
     pub(super) fn start_or_retry(&mut self) {
         let has_timed_out = self.since_start() >= self.config.join_timeout;
         let must_wait = self.config.require_join && self.seeds.accepted_count() == 0;
@@ -102,6 +102,9 @@ impl Core {
         if let Some(above) = known.max() {
             return StartDecision::Reincarnate(above);
         }
+        if let Some(node) = self.incompatible_node() {
+            return StartDecision::Fail(StartError::Incompatible(node));
+        }
         let permanent = self
             .seeds
             .refusals()
@@ -149,6 +152,6 @@ impl Core {
         if self.reincarnate_above.is_some() {
             self.schedule_reincarnation();
         }
-        self.outputs.push_back(Output::Started(Ok(())));
+        self.start_after_listening();
     }
 }

@@ -3,12 +3,9 @@
 //! A refused node exits with 1, and its error names the reason and the address. The refusing node
 //! is unaffected.
 
-use std::collections::BTreeMap;
-use std::io::Write as _;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 
-use headcount::membership::{Incarnation, Member, NodeId};
-use headcount_cluster::link::handshake::{Hello, Intent, PROTOCOL_MIN, Versions, encode_as};
+use headcount::membership::NodeId;
 
 use crate::process::{Node, Plan, cluster, plans, program, state_of};
 use crate::wait::blocking_until;
@@ -319,31 +316,6 @@ fn a_node_refused_by_another_cluster_reports_why() {
         "{error}"
     );
     assert_eq!(first.ask("MEMBERS").len(), 1);
-}
-
-/// Otherwise a rolling deploy would replace the old cluster with an empty one.
-#[test]
-fn a_node_without_seeds_stops_when_an_incompatible_cluster_dials_it() {
-    let mut node = Plan::new("new").start();
-    let hello = Hello {
-        cluster: "test".to_owned(),
-        shared_settings: BTreeMap::new(),
-        member: Member {
-            node: NodeId::new("old").unwrap(),
-            incarnation: Incarnation(1),
-            addr: Plan::new("old").address.parse().unwrap(),
-        },
-        intent: Intent::Join,
-        expected: None,
-        notice: None,
-    };
-    let (min, max) = (1, PROTOCOL_MIN - 1);
-    let mut dialer = TcpStream::connect(node.address()).unwrap();
-    dialer
-        .write_all(&encode_as(Versions { min, max }, &hello))
-        .unwrap();
-    assert_eq!(node.exit().code(), Some(1));
-    node.logs("upgrade all nodes to 0.1.8 first");
 }
 
 #[test]

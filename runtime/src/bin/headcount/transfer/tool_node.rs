@@ -118,6 +118,12 @@ pub(crate) async fn with_node<T>(
         if is_taken && access == Access::Write {
             return failure(OTHER_WRITER);
         }
+        if let NodeError::Start(StartError::Incompatible(node)) = error {
+            return failure(format!(
+                "the node at {} runs an incompatible release; run this command with that release's CLI",
+                node.addr
+            ));
+        }
         failure(format!(
             "{error}\nThis command needs the cluster's settings: pass a node's --config"
         ))
