@@ -84,7 +84,7 @@ long_lints() {
     done
     step "lints of the tests, with the fewest features" lint_with_features cli --tests
     step "the same for the suites with test = false" \
-        lint_with_features cli --test cluster_process --test metrics --test released --test structure
+        lint_with_features cli --test cluster_process --test metrics --test released --test stored --test structure
 }
 
 # mdBook only warns of faults such as an unclosed HTML tag, which hides text on the site.
@@ -164,8 +164,7 @@ csharp_checks() {
             step "C# client: tests under Mono" mono "$output/bin/Tests/release_netstandard2.1/Tests.dll" "$built/headcount"
         fi
     fi
-    step "C# client: the frozen program of 0.1.5" "$output/bin/Released/release/Released" "$built/headcount"
-    step "C# client: the frozen program of 0.1.6" "$output/bin/ReleasedSeventh/release/ReleasedSeventh" "$built/headcount"
+    step "C# client: the frozen program" "$output/bin/Released/release/Released" "$built/headcount"
     local server=$output/bin/Server/release/Server
     play_server "C#" "$server"
     if has_namespaces; then
@@ -219,30 +218,16 @@ long_platforms() {
     step "macOS: the compiler's checks" $scripts/build macos
 }
 
-# Builds the peers of release 0.1.6 for the delivery table.
-build_delivery_peers() {
-    local old=$target/released/$1 old_target=$target/released/target
-    mkdir -p "$old/examples/examples" && git archive "$1" | tar xm -C "$old"
-    cp examples/tests/delivery/worker.rs "$old/examples/examples/delivery_worker.rs"
-    cargo build --manifest-path "$old/Cargo.toml" --target-dir "$old_target" --locked -p headcount-examples --example delivery_worker &&
-        CARGO_TARGET_DIR=$old_target "$old/runtime/node/build" --debug
-}
-
 find_libfaketime() {
     find /usr/lib /usr/local/lib -maxdepth 3 -name libfaketimeMT.so.1 2>/dev/null | head -n 1
 }
 
 # It takes longer than `npm test` allows one file.
 run_delivery_table() {
-    local -x HEADCOUNT_LIBFAKETIME HEADCOUNT_PACKAGE_0_1_6 HEADCOUNT_WORKER_0_1_6
+    local -x HEADCOUNT_LIBFAKETIME
     [ -n "$(find_libfaketime)" ] || install libfaketime
     HEADCOUNT_LIBFAKETIME=$(find_libfaketime)
     [ -n "$HEADCOUNT_LIBFAKETIME" ] || add_to_summary "SKIPPED        delivery with skewed clocks: install libfaketime, on Linux"
-    if has_release fbc877f1; then
-        step "build the peers of release 0.1.6" build_delivery_peers fbc877f1
-        HEADCOUNT_PACKAGE_0_1_6=$target/released/target/npm/package
-        HEADCOUNT_WORKER_0_1_6=$target/released/target/debug/examples/delivery_worker
-    fi
     step "npm package: every fault against every interface" \
         env HEADCOUNT_ALL_FAULTS=1 node --test --test-reporter=spec "$target/npm/package/test/delivery/delivery.solo.mjs"
 }
@@ -315,8 +300,9 @@ long_redis() {
     done
 }
 
-# The releases that can run beside this one, from 0.1.5 on.
-releases=(d810fc1e fbc877f1 66d5626e acbdcd80)
+# The build from which rolling upgrades are tested: the last release that can run beside this one, or
+# while there is none, the last commit.
+previous_build=HEAD
 
 has_release() {
     git cat-file -e "$1^{commit}" 2>/dev/null && return
@@ -324,54 +310,39 @@ has_release() {
     return 1
 }
 
-# Builds a release's program `$2` as `$target/released/$1/$2`. The releases share their dependencies' builds.
+# Builds the programs `$2...` of a commit into `$target/released/$1`. The commits share their
+# dependencies' builds, and fresh timestamps make cargo rebuild their own crates.
 build_release() {
-    local old=$target/released/$1 old_target=$target/released/target
-    cargo build --manifest-path "$old/Cargo.toml" --target-dir "$old_target" --locked --bin "$2" &&
-        cp "$old_target/debug/$2" "$old/$2"
-}
-
-# Builds a release's CLI for `test_release`. Fresh timestamps make cargo rebuild its own crates.
-select_release() {
-    has_release "$1" || return
-    mkdir -p "$target/released/$1" && git archive "$1" | tar xm -C "$target/released/$1"
-    step "build release $1" build_release "$1" headcount
-    HEADCOUNT_RELEASED=$target/released/$1/headcount
+    local old=$target/released/$1 old_target=$target/released/target program
+    rm -rf "$old" && mkdir -p "$old" && git archive "$1" | tar xm -C "$old" || return
+    cp runtime/tests/cluster_process/operations/mixed_hosts/host.rs "$old/runtime/src/bin/"
+    for program in "${@:2}"; do
+        cargo build --manifest-path "$old/Cargo.toml" --target-dir "$old_target" --locked --bin "$program" &&
+            cp "$old_target/debug/$program" "$old/$program" || return
+    done
 }
 
 test_release() {
     cargo test "${workspace_flags[@]}" --test cluster_process -- --ignored "$@"
 }
 
-test_old_release() {
-    HEADCOUNT_0_1_8=$target/released/acbdcd80/headcount test_release old_releases:: "$@"
-}
-
-upgrade_actors() {
-    cp runtime/tests/cluster_process/operations/mixed_hosts/host.rs "$target/released/$1/runtime/src/bin/"
-    step "build a host of actors with release $1" build_release "$1" host
-    HEADCOUNT_RELEASED_HOST=$target/released/$1/host step "actors of release $1 are upgraded" test_release mixed_hosts::
-}
-
 long_releases() {
-    local released
-    local -x HEADCOUNT_RELEASED
-    for released in "${releases[@]}"; do
-        select_release "$released" || continue
-        step "release $released is upgraded node by node" test_release operations::upgrade::
-        [ "$released" != d810fc1e ] || upgrade_actors "$released"
-    done
-    select_release 913a2d2 && step "0.1.0 is upgraded through 0.1.8" test_old_release --skip a_sorted_set
-    select_release c76576fe && step "0.1.4 is upgraded through 0.1.8" test_old_release
-    select_release 28a0c01b || return
-    step "the sorted sets of 0.1.3 keep their type" test_release old_releases::a_sorted_set
+    local builds=$target/released
+    if has_release "$previous_build"; then
+        step "build $previous_build, as the previous build" build_release "$previous_build" headcount host
+        HEADCOUNT_PREVIOUS=$builds/$previous_build/headcount HEADCOUNT_PREVIOUS_HOST=$builds/$previous_build/host \
+            step "the previous build is upgraded node by node" test_release operations::upgrade:: mixed_hosts::
+    fi
+    if has_release ab3f9873; then
+        step "build release 0.1.9" build_release ab3f9873 headcount host
+        HEADCOUNT_0_1_9=$builds/ab3f9873/headcount HEADCOUNT_0_1_9_HOST=$builds/ab3f9873/host \
+            step "0.1.9 is upgraded in a full shutdown, and a rolling deploy halts" test_release from_0_1:: --skip a_sorted_set
+    fi
+    has_release 28a0c01b || return
+    step "build release 0.1.3" build_release 28a0c01b headcount
+    local -x HEADCOUNT_0_1_3=$builds/28a0c01b/headcount
+    step "the sorted sets of 0.1.3 keep their type" test_release from_0_1::a_sorted_set
     ! has_namespaces || step "the checker finds the anomalies of 0.1.3" test_release linearizable::the_checker
-}
-
-long_api() {
-    needs "the released API, with Bevy" python3-pip || return
-    step "the API check finds breaking changes" python3 -B runtime/tests/api/test_check.py
-    step "the released API, with Bevy" check_api headcount_bevy ${FREEZE_API:+--freeze}
 }
 
 long_dependencies() {

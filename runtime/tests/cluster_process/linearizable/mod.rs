@@ -76,9 +76,7 @@ impl Cluster<'_> {
         let stopped: Vec<usize> = (0..3).filter(|it| self.nodes[*it].is_none()).collect();
         for index in stopped.iter().copied() {
             let mut command = self.hosts[index].command("env");
-            command
-                .args(["-u", "HEADCOUNT_RELEASED"])
-                .arg(&self.program);
+            command.args(["-u", "HEADCOUNT_0_1_3"]).arg(&self.program);
             command.args(["node", "--name", NAMES[index], "--listen", &seeds[index]]);
             command.args(["--seeds", &seeds.join(","), "--voters", &NAMES.join(",")]);
             command.args(["--home-requires", "majority", "--resp-mode", "primary"]);
@@ -223,9 +221,9 @@ fn kills_pauses_and_partitions_keep_one_order() {
 }
 
 #[test]
-#[ignore = "needs network namespaces, and HEADCOUNT_RELEASED, the program of release 0.1.3"]
+#[ignore = "needs network namespaces, and HEADCOUNT_0_1_3, the CLI of that release"]
 fn the_checker_finds_the_anomalies_of_release_0_1_3() {
-    let anomaly = run(std::env::var_os("HEADCOUNT_RELEASED").unwrap()).unwrap_err();
+    let anomaly = run(std::env::var_os("HEADCOUNT_0_1_3").unwrap()).unwrap_err();
     assert!(anomaly.starts_with("no order explains"), "{anomaly}");
     println!("{anomaly}");
 }

@@ -4,8 +4,9 @@
 mod backups;
 #[cfg(all(feature = "http", feature = "resp"))]
 mod deploy;
+#[cfg(feature = "resp")]
+mod from_0_1;
 mod full_shutdown;
 mod mixed_hosts;
-mod old_releases;
 mod upgrade;
 mod voters;

@@ -1,4 +1,4 @@
-//! Rolling upgrade from a released version while the cluster is in use.
+//! Rolling upgrades from the previous build while the cluster is in use.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,16 +9,20 @@ use crate::membership::faults::CRASH_DETECTED;
 use crate::operations::voters::{assert_next_ticket, wait_for_voters, with_majority};
 use crate::process::{Node, Plan, plans, state_of};
 
-/// A plan with the default timers, which the released nodes have too.
+/// A plan with the default timers, which the nodes of another build have too.
 pub(super) fn new_plan(name: &str) -> Plan {
     Plan::new(name).default_timers()
 }
 
-/// The released binary, which `./test --long` builds.
-pub(super) fn released_binary() -> PathBuf {
-    std::env::var_os("HEADCOUNT_RELEASED")
-        .expect("HEADCOUNT_RELEASED is the released binary")
+/// A program of another build, which `./test --long releases` names in this variable.
+pub(super) fn built(variable: &str) -> PathBuf {
+    let path = std::env::var_os(variable);
+    path.unwrap_or_else(|| panic!("{variable} is not set"))
         .into()
+}
+
+fn previous_binary() -> PathBuf {
+    built("HEADCOUNT_PREVIOUS")
 }
 
 /// Waits until a node is ready, and connects to its Redis port.
@@ -29,7 +33,7 @@ pub(super) fn connect_when_ready(node: &mut Node) -> crate::wire::Client {
 }
 
 /// Asserts that every node sees all members, has all entries and receives every node's messages.
-pub(super) fn assert_healthy(nodes: &mut [Node], entries: &[String], ticket: &mut u64) {
+fn assert_healthy(nodes: &mut [Node], entries: &[String], ticket: &mut u64) {
     let names: Vec<String> = nodes.iter().map(|node| node.plan.name.clone()).collect();
     for node in &mut *nodes {
         for name in &names {
@@ -61,13 +65,13 @@ pub(super) fn assert_healthy(nodes: &mut [Node], entries: &[String], ticket: &mu
 }
 
 #[test]
-#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+#[ignore = "needs HEADCOUNT_PREVIOUS, the CLI of the previous build"]
 fn a_rolling_upgrade_loses_no_entries_or_messages() {
     let bare = ["a", "b", "c"].map(new_plan);
     let plans = bare.clone().map(|plan| plan.seeds(&bare));
     let mut nodes: Vec<Node> = plans
         .iter()
-        .map(|plan| plan.clone().binary(released_binary()).spawn())
+        .map(|plan| plan.clone().binary(previous_binary()).spawn())
         .collect();
     for node in &mut nodes {
         node.ready();
@@ -84,7 +88,7 @@ fn a_rolling_upgrade_loses_no_entries_or_messages() {
         assert_healthy(&mut nodes, &entries, &mut ticket);
         nodes[index].signal(Signal::TERM);
         assert!(nodes[index].exit().success());
-        // The first node gets no `data_dir`, so that released, in-memory and persistent nodes all
+        // The first node gets no `data_dir`, so that old, in-memory and persistent nodes all
         // meet.
         let disk = ["--data-dir", directory.path().to_str().unwrap()];
         nodes[index] = plan
@@ -96,11 +100,11 @@ fn a_rolling_upgrade_loses_no_entries_or_messages() {
     }
 }
 
-/// Beyond 4 links, a node pings less often than released nodes do.
+/// Beyond 4 links, a node pings less often.
 #[test]
-#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn an_idle_released_node_keeps_its_links_in_a_large_cluster() {
-    let seed = new_plan("old").binary(released_binary());
+#[ignore = "needs HEADCOUNT_PREVIOUS, the CLI of the previous build"]
+fn an_idle_old_node_keeps_its_links_in_a_large_cluster() {
+    let seed = new_plan("old").binary(previous_binary());
     let mut nodes = vec![seed.start()];
     nodes.extend((0..18).map(|number| new_plan(&format!("n{number}")).seeds([&seed]).start()));
     for node in &mut nodes {
@@ -117,8 +121,8 @@ fn an_idle_released_node_keeps_its_links_in_a_large_cluster() {
 }
 
 #[test]
-#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
+#[ignore = "needs HEADCOUNT_PREVIOUS, the CLI of the previous build"]
+fn an_old_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
     let directory = tempfile::tempdir().unwrap();
     let plan = new_plan("new").flags(&["--data-dir", directory.path().to_str().unwrap()]);
     for _ in 0..3 {
@@ -130,7 +134,7 @@ fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
     });
     let mut old = new_plan("old")
         .seeds([&plan])
-        .binary(released_binary())
+        .binary(previous_binary())
         .start();
     assert_eq!(old.ask("GET total"), ["\"30\""]);
     new.ask("INCR total");
@@ -144,9 +148,9 @@ fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
 
 #[cfg(feature = "resp")]
 #[test]
-#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn redis_clients_work_beside_a_released_node() {
-    let plan = new_plan("old").binary(released_binary());
+#[ignore = "needs HEADCOUNT_PREVIOUS, the CLI of the previous build"]
+fn redis_clients_work_beside_an_old_node() {
+    let plan = new_plan("old").binary(previous_binary());
     let mut old = plan.start();
     let mut new = new_plan("new")
         .seeds([&plan])
@@ -180,9 +184,9 @@ fn redis_clients_work_beside_a_released_node() {
 
 #[cfg(feature = "lua")]
 #[test]
-#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn a_released_node_replicates_all_data_of_primary_mode() {
-    let plan = new_plan("old").binary(released_binary());
+#[ignore = "needs HEADCOUNT_PREVIOUS, the CLI of the previous build"]
+fn an_old_node_replicates_all_data_of_primary_mode() {
+    let plan = new_plan("old").binary(previous_binary());
     let mut old = plan.start();
     let flags = ["--resp-listen", "127.0.0.1:0", "--resp-mode", "primary"];
     let upgraded = new_plan("new").seeds([&plan]).flags(&flags);
@@ -217,11 +221,11 @@ fn a_released_node_replicates_all_data_of_primary_mode() {
 }
 
 #[test]
-#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn a_crash_is_detected_beside_a_released_node() {
+#[ignore = "needs HEADCOUNT_PREVIOUS, the CLI of the previous build"]
+fn a_crash_is_detected_beside_an_old_node() {
     let bare = ["a", "b", "old"].map(new_plan);
     let [a, b, old] = bare.clone().map(|plan| plan.seeds(&bare));
-    let mut nodes = vec![a.spawn(), b.spawn(), old.binary(released_binary()).spawn()];
+    let mut nodes = vec![a.spawn(), b.spawn(), old.binary(previous_binary()).spawn()];
     for node in &mut nodes {
         node.ready();
         node.ask("SUBSCRIBE chat");
@@ -240,9 +244,9 @@ fn a_crash_is_detected_beside_a_released_node() {
 
 #[cfg(feature = "resp")]
 #[test]
-#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn beside_a_released_node_keys_expire_and_large_values_replicate() {
-    let plan = new_plan("old").binary(released_binary());
+#[ignore = "needs HEADCOUNT_PREVIOUS, the CLI of the previous build"]
+fn beside_an_old_node_keys_expire_and_large_values_replicate() {
+    let plan = new_plan("old").binary(previous_binary());
     let mut old = plan.start();
     let mut new = new_plan("new")
         .seeds([&plan])
@@ -264,7 +268,7 @@ fn beside_a_released_node_keys_expire_and_large_values_replicate() {
 }
 
 #[test]
-#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+#[ignore = "needs HEADCOUNT_PREVIOUS, the CLI of the previous build"]
 fn a_rolling_upgrade_with_a_majority_fails_no_command() {
     for (voters, order) in [
         (&[][..], [0, 1, 2]),
@@ -275,7 +279,7 @@ fn a_rolling_upgrade_with_a_majority_fails_no_command() {
         let plans = plans(["a", "b", "c"])
             .map(Plan::default_timers)
             .map(|it| with_majority(it, directory.path()).flags(voters));
-        let mut nodes = plans.clone().map(|it| it.binary(released_binary()).spawn());
+        let mut nodes = plans.clone().map(|it| it.binary(previous_binary()).spawn());
         for node in &mut nodes {
             node.ready();
             wait_for_voters(node);
@@ -303,7 +307,7 @@ fn a_rolling_upgrade_with_a_majority_fails_no_command() {
 
 #[cfg(feature = "resp")]
 #[test]
-#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+#[ignore = "needs HEADCOUNT_PREVIOUS, the CLI of the previous build"]
 fn a_rollback_keeps_what_the_new_version_has_written() {
     let stop = |node: &mut Node| {
         node.signal(Signal::TERM);
@@ -316,7 +320,7 @@ fn a_rollback_keeps_what_the_new_version_has_written() {
             let plan = with_majority(it, directory.path());
             plan.flags(&["--voters", "a,b,c"]).flags(&redis)
         });
-        let released = plans.clone().map(|it| it.binary(released_binary()));
+        let previous = plans.clone().map(|it| it.binary(previous_binary()));
         let mut nodes = plans.map(|it| it.spawn());
         let mut clients = nodes.each_mut().map(connect_when_ready);
         nodes.iter_mut().for_each(wait_for_voters);
@@ -335,7 +339,7 @@ fn a_rollback_keeps_what_the_new_version_has_written() {
         let mut ticket = 0;
         assert_next_ticket(&mut nodes[0], &mut ticket);
         if is_rolling {
-            for (index, plan) in released.iter().enumerate() {
+            for (index, plan) in previous.iter().enumerate() {
                 stop(&mut nodes[index]);
                 assert_next_ticket(&mut nodes[(index + 1) % 3], &mut ticket);
                 nodes[index] = plan.spawn();
@@ -345,7 +349,7 @@ fn a_rollback_keeps_what_the_new_version_has_written() {
             }
         } else {
             nodes.iter_mut().for_each(stop);
-            nodes = released.map(|it| it.spawn());
+            nodes = previous.map(|it| it.spawn());
             clients = nodes.each_mut().map(connect_when_ready);
         }
         for (node, client) in nodes.iter_mut().zip(&mut clients) {
@@ -357,18 +361,17 @@ fn a_rollback_keeps_what_the_new_version_has_written() {
 }
 
 #[test]
-#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn a_restarted_first_node_is_found_across_releases() {
-    for (is_first_released, is_own_seed) in
-        [(false, false), (false, true), (true, false), (true, true)]
+#[ignore = "needs HEADCOUNT_PREVIOUS, the CLI of the previous build"]
+fn a_restarted_first_node_is_found_across_builds() {
+    for (is_first_old, is_own_seed) in [(false, false), (false, true), (true, false), (true, true)]
     {
         let bare = new_plan("first");
         let own = bare.clone().seeds(is_own_seed.then_some(&bare));
         let other = new_plan("other").seeds([&bare]);
-        let (first, other) = if is_first_released {
-            (own.binary(released_binary()), other)
+        let (first, other) = if is_first_old {
+            (own.binary(previous_binary()), other)
         } else {
-            (own, other.binary(released_binary()))
+            (own, other.binary(previous_binary()))
         };
         let (mut node, mut other) = (first.start(), other.start());
         other.ask("SADD lobby alice");

@@ -1,20 +1,22 @@
-//! A host of counters. `./test --long releases` also builds this file against release 0.1.5.
+//! A host of counters. `./test --long releases` also builds this file against other releases.
 //!
-//! For each number on standard input, it adds that number to all counters, and logs their distinct
-//! totals. It leaves when the input ends.
+//! For each number on standard input, it takes a lock and adds that number to all counters. Then it
+//! logs their distinct totals, and the range of their epochs. It leaves when the input ends.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::prelude::*;
 use headcount::actors::{Calls, Here, Hosted};
-use headcount::{HomeRequires, Node};
+use headcount::config::Layers;
+use headcount::{HomeRequires, NodeBuilder};
 use serde::{Deserialize, Serialize};
 
-/// The node's name, its address and its seeds, separated by spaces.
+/// The node's settings, as TOML.
 pub(crate) const HOST_ENV: &str = "HOST_OF_COUNTERS";
 
-/// If it is set, the node requires a majority, and awaits each save.
-pub(crate) const MAJORITY_ENV: &str = "COUNTERS_REQUIRE_A_MAJORITY";
+/// Set if the node requires a majority.
+static AWAITS_SAVES: AtomicBool = AtomicBool::new(false);
 
 const COUNTERS: usize = 30;
 
@@ -23,8 +25,9 @@ struct Counter {
     total: u64,
 }
 
+/// Returns the total and the epoch.
 #[derive(Message, Serialize, Deserialize)]
-#[rtype(result = "u64")]
+#[rtype(result = "(u64, u64)")]
 struct Add(u64);
 
 impl Actor for Counter {
@@ -50,18 +53,18 @@ impl Hosted for Counter {
 }
 
 impl Handler<Add> for Counter {
-    type Result = ResponseFuture<u64>;
+    type Result = ResponseFuture<(u64, u64)>;
 
     fn handle(&mut self, Add(amount): Add, _: &mut Context<Self>) -> Self::Result {
         self.total += amount;
         self.here.save();
-        let total = self.total;
-        let saved = std::env::var_os(MAJORITY_ENV).map(|_| self.here.save_and_wait());
+        let reply = (self.total, self.here.epoch());
+        let saved = (AWAITS_SAVES.load(Ordering::Relaxed)).then(|| self.here.save_and_wait());
         Box::pin(async move {
             if let Some(saved) = saved {
                 saved.await.unwrap();
             }
-            total
+            reply
         })
     }
 }
@@ -69,23 +72,32 @@ impl Handler<Add> for Counter {
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn main() {
     let settings = std::env::var(HOST_ENV).unwrap();
-    let settings: Vec<&str> = settings.split(' ').collect();
-    let node = Node::builder(settings[0]).listen(settings[1]);
-    let mut node = node.seeds(settings[2..].iter().copied());
-    if std::env::var_os(MAJORITY_ENV).is_some() {
-        node = node.home_requires(HomeRequires::Majority);
-    }
-    let node = node.start().await.unwrap();
+    let config = Layers::new()
+        .text(HOST_ENV, &settings)
+        .unwrap()
+        .finish()
+        .unwrap();
+    AWAITS_SAVES.store(
+        config.home_requires == HomeRequires::Majority,
+        Ordering::Relaxed,
+    );
+    let node = NodeBuilder::from(config).start().await.unwrap();
     let counters = node.actors::<Counter>("counter");
     let _hosting = counters.host().await.unwrap();
     eprintln!("it hosts");
     let read_line = || std::io::stdin().lines().next();
     while let Some(line) = tokio::task::spawn_blocking(read_line).await.unwrap() {
-        let (amount, mut totals) = (line.unwrap().parse().unwrap(), BTreeSet::new());
+        let _lock = node.lock("counters").await.unwrap();
+        let (mut totals, mut epochs) = (BTreeSet::new(), BTreeSet::new());
+        let amount = line.unwrap().parse().unwrap();
         for id in 0..COUNTERS {
             let counter = counters.create(id.to_string()).await.unwrap();
-            totals.insert(counter.ask(Add(amount)).await.unwrap());
+            let (total, epoch) = counter.ask(Add(amount)).await.unwrap();
+            totals.insert(total);
+            epochs.insert(epoch);
         }
+        let (lowest, highest) = (epochs.first().unwrap(), epochs.last().unwrap());
+        eprintln!("epochs: {lowest} {highest}");
         eprintln!("totals: {totals:?}");
     }
     node.leave().await;
