@@ -129,5 +129,6 @@ sealed record Node(Process Process, string Address, string ClusterAddress)
         Process.WaitForExit();
     }
 
-    public void Freeze() => Process.Start("sh", $"-c \"kill -STOP {Process.Id}\"").WaitForExit();
+    /// <summary>Returns once the process has stopped. On a busy machine, it can still reply for a moment after the signal.</summary>
+    public void Freeze() => Process.Start("sh", $"-c \"kill -STOP {Process.Id}; while ps -o state= -p {Process.Id} | grep -q '^[^TZ]'; do sleep 0.01; done\"").WaitForExit();
 }
