@@ -174,23 +174,17 @@ async fn a_full_redis_keeps_seats_executes_kicks_and_reports_players_without_the
 
 #[macro_harness::needs_redis]
 #[tokio::test]
-async fn a_leave_fails_if_redis_refuses_to_mark_a_session_as_away() {
+async fn a_seat_outlasts_a_leave_during_which_redis_refuses_to_mark_it_as_away() {
     let (server, options) = Server::with_minimal_acl().await;
-    let node = start("a", options).await;
-    let _ann = node
-        .roster::<u32>("table")
-        .reconnect_window(LONG)
-        .track("ann", &1)
-        .await
-        .unwrap();
+    let node = start("a", options.clone()).await;
+    let _ann = table(&node).track("ann", &1).await.unwrap();
     server
         .other(&["SET", "headcount:lingering:1", "another type"])
         .await;
-    let error = node.leave().await.unwrap_err().to_string();
-    assert!(
-        error.contains("has not confirmed that 1 sessions"),
-        "{error}"
-    );
+    node.leave().await.unwrap();
+    server.other(&["DEL", "headcount:lingering:1"]).await;
+    let sweeper = start("sweeper", options.lease(SHORT_LEASE)).await;
+    until_away(&table(&sweeper), "ann", &[true]).await;
 }
 
 #[macro_harness::needs_redis]
