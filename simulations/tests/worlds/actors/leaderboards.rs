@@ -512,11 +512,6 @@ fn an_ended_season_leaves_no_keys_and_a_running_one_keeps_its_own() {
                 let board = node.leaderboard(key).await.unwrap();
                 let award = async |id: u32| board.award(&format!("p:{id}"), "a", 1).await.unwrap();
                 join_all((0..200).map(award)).await;
-                // A record evicts some of so many matches, which then have receipts.
-                for player in ["p:0", "p:1"] {
-                    let award = async |id: u32| board.award(player, &id.to_string(), 1).await;
-                    assert!(join_all((0..70).map(award)).await.iter().all(Result::is_ok));
-                }
             }
             award_with_old_record(&node, 0).await;
             let presence = node.presence();

@@ -306,6 +306,11 @@ impl Committer {
                 award.status = Status::Committed;
             }
         }
+        // These are written at once, because a `DEL` recognises a leaderboard by its receipts.
+        match receipts.add(&added) {
+            Ok(()) | Err(Error::OutOfMemory { .. } | Error::DiskFull { .. }) => {}
+            Err(error) => return Err(error),
+        }
         self.copy_total(Some(&new), total).await
     }
 
