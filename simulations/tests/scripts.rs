@@ -217,7 +217,7 @@ fn a_mistake_gets_its_line_and_a_suggestion_before_anything_runs() {
         ("partition n0 | n1", "n2 would still reach both sides"),
         ("n0 SCARD lobby =>", "needs the reply"),
         ("n0 SET k \"open", "a quote is not closed"),
-        ("n0 GET “a b”", "wrong number of arguments"),
+        ("n0 SADD k “a b”", "typographic quote"),
         ("n0 receives chat hello all", "in quotes"),
         ("n0", "expected a node and a command"),
         ("n3 GET k", "the nodes are n0 to n2"),

@@ -30,7 +30,7 @@ test("a stored server counts only in its own application", async (t) => {
   const node = await start(t, { seeds: [old.me().address] });
   await until(() => node.presence.hlen(RECORDS));
 
-  // A server without a readable record would count in both.
+  // A server without a readable record would count in neither.
   const [game, shop] = [await serve(t, node, "game"), await serve(t, node, "shop")];
   await until(async () => (await node.presence.hlen(RECORDS)) === 3 && (await serverCount(shop)) === 2);
   assert.equal(await serverCount(game), 1);

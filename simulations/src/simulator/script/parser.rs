@@ -504,6 +504,9 @@ fn expected_event(words: &[&str]) -> Result<ExpectedEvent, String> {
 }
 
 fn tokenize(words: &[&str]) -> Result<Vec<Bytes>, String> {
+    if words.iter().any(|it| it.starts_with(['“', '„', '‘'])) {
+        return Err("a value begins with a typographic quote; use \" or '".to_owned());
+    }
     tokenizer::split(words.join(" ").as_bytes()).map_err(|_| {
         "a quote is not closed, or no space follows it; put JSON in single quotes, as in '{\"level\":7}'".to_owned()
     })
