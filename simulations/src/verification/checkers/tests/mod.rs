@@ -157,7 +157,7 @@ fn set_final_value(history: &mut History, key: &str, change: impl Fn(&mut KeyCon
 #[ignore = "slow"]
 fn the_real_history_satisfies_and_exercises_every_guarantee() {
     for verdict in check(&real_history()) {
-        let has_own_scenario = ["leaves", "reach", "join"].contains(&verdict.promise);
+        let has_own_scenario = ["leaves", "reach", "join", "lag"].contains(&verdict.promise);
         assert!(
             verdict.is_kept() && (verdict.judged > 0 || has_own_scenario),
             "{verdict:#?}"
