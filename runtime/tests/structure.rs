@@ -206,10 +206,10 @@ fn modules_use_only_those_listed_before_them() {
 #[test]
 fn an_import_through_the_crate_root_is_checked() {
     let (_, layers) = LAYERS.iter().find(|it| it.0 == "runtime").unwrap();
-    let file = Path::new("metrics").join("metric_names.rs");
+    let file = Path::new("metrics").join("latency.rs");
     assert_eq!(
-        layer_violations(&src("runtime"), &format!("metrics/metric_names {layers}")),
-        [format!("{} uses NodeStats", file.display())]
+        layer_violations(&src("runtime"), &format!("metrics/latency {layers}")),
+        [format!("{} uses Node", file.display())]
     );
 }
 

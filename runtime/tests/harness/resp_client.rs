@@ -3,22 +3,25 @@
 //! A status is `+OK`, an integer `:1`, a string its own text, a null `nil` and an array `[one two]`. An error is only its
 //! code, as in `-ERR`, because its text may change.
 
+use std::net::SocketAddr;
+
 use cluster_harness::wait::{HUNG_AFTER, until};
-use headcount::Node;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-pub(crate) struct Client(BufReader<TcpStream>);
+/// One connection.
+#[derive(Debug)]
+pub struct Client(BufReader<TcpStream>);
 
 impl Client {
-    pub(crate) async fn of(node: &Node) -> Self {
-        let address = node.resp_address().unwrap();
+    /// Connects to a Redis port.
+    pub async fn connect(address: SocketAddr) -> Self {
         Self(BufReader::new(TcpStream::connect(address).await.unwrap()))
     }
 
     /// Runs lines of the form `COMMAND => REPLY`.
-    pub(crate) async fn expect(&mut self, conversation: &str) {
+    pub async fn expect(&mut self, conversation: &str) {
         for line in conversation
             .lines()
             .map(str::trim)
@@ -30,7 +33,7 @@ impl Client {
     }
 
     /// Repeats a command until the status in its reply has this state.
-    pub(crate) async fn until_state(&mut self, command: &str, state: &str) -> Value {
+    pub async fn until_state(&mut self, command: &str, state: &str) -> Value {
         let mut status = Value::Null;
         until(&format!("{command} is {state}"), async || {
             status = self.call_json(command).await;
@@ -40,12 +43,14 @@ impl Client {
         status
     }
 
-    pub(crate) async fn call_json(&mut self, command: &str) -> Value {
+    /// Sends a command whose reply is JSON.
+    pub async fn call_json(&mut self, command: &str) -> Value {
         let reply = self.call(command).await;
         serde_json::from_str(&reply).expect(&reply)
     }
 
-    pub(crate) async fn call(&mut self, command: &str) -> String {
+    /// Sends a command, and returns its reply.
+    pub async fn call(&mut self, command: &str) -> String {
         self.0
             .write_all(format!("{command}\r\n").as_bytes())
             .await
@@ -53,7 +58,8 @@ impl Client {
         self.reply().await
     }
 
-    pub(crate) async fn reply(&mut self) -> String {
+    /// Reads the next reply or message.
+    pub async fn reply(&mut self) -> String {
         let mut line = String::new();
         tokio::time::timeout(HUNG_AFTER, self.0.read_line(&mut line))
             .await

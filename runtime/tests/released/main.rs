@@ -19,9 +19,6 @@ mod http;
 mod manual;
 #[cfg(feature = "resp")]
 mod redis_port;
-#[cfg(feature = "resp")]
-#[path = "../stored/resp_client.rs"]
-mod resp_client;
 mod rosters;
 mod settings;
 

@@ -5,7 +5,7 @@ use headcount::config::RespMode;
 use headcount::{Config, Node, NodeBuilder, Presence as _};
 use serde_json::{Value, json};
 
-use crate::resp_client::Client;
+use runtime_harness::resp_client::Client;
 use crate::{Player, builder, config, in_time, start, until};
 
 const POOL: &str = r#"{"name":"co-op","seats":2,"teams":1,"equal":["mode"],"overlapping":["region"],"widening":[50,25],"maxTolerance":400,"readyCheck":60000,"exclusive":true}"#;
@@ -23,7 +23,7 @@ async fn primary_and_other() -> ((Node, Node), Client, Client) {
     let first = start(in_mode(RespMode::Primary)("a")).await;
     let second = start(in_mode(RespMode::Primary)("b").seeds([first.me().addr.to_string()])).await;
     let nodes = (first, second);
-    let (primary, mut other) = (Client::of(&nodes.0).await, Client::of(&nodes.1).await);
+    let (primary, mut other) = (Client::connect(nodes.0.resp_address().unwrap()).await, Client::connect(nodes.1.resp_address().unwrap()).await);
     until("a is the primary", async || other.call("INFO server").await.lines().any(|it| it == "headcount_primary:a")).await;
     (nodes, primary, other)
 }
@@ -105,7 +105,7 @@ async fn scripts_run_and_stay_loaded_when_the_primary_leaves() {
 async fn ephemeral_entries_end_with_their_connection() {
     for mode in MODES {
         let node = start_with(mode, |config| config.resp.max_owned_entries = 6).await;
-        let (mut server, mut reader) = (Client::of(&node).await, Client::of(&node).await);
+        let (mut server, mut reader) = (Client::connect(node.resp_address().unwrap()).await, Client::connect(node.resp_address().unwrap()).await);
         reader.expect("HSET servers shared 1 => :1").await;
         server.expect("
             OWNED HSET servers s1 7777 => :1
@@ -131,7 +131,7 @@ async fn ephemeral_entries_end_with_their_connection() {
         ").await;
         assert!(reader.call("PRESENCES players").await.starts_with("[[alice s1 "));
 
-        let mut subscriber = Client::of(&node).await;
+        let mut subscriber = Client::connect(node.resp_address().unwrap()).await;
         subscriber.expect("SUBSCRIBE headcount:presence:players => [subscribe headcount:presence:players :1]").await;
         let diff = next_diff(&mut subscriber).await;
         assert!(diff["snapshot"] == true && diff["arrived"][0] == "alice" && diff["joins"]["alice"][0]["meta"] == "s1");
@@ -147,7 +147,7 @@ async fn ephemeral_entries_end_with_their_connection() {
 async fn an_award_counts_once_in_both_modes() {
     for mode in [RespMode::Local, RespMode::Primary] {
         let node = start(builder("a").resp("127.0.0.1:0").resp_mode(mode)).await;
-        let mut client = Client::of(&node).await;
+        let mut client = Client::connect(node.resp_address().unwrap()).await;
         for (id, points, total) in [("m1", 5, ":5"), ("m1", 5, ":5"), ("m2", 2, ":7")] {
             assert_eq!(
                 client.call(&format!("AWARD wins bob {id} {points}")).await,
@@ -163,7 +163,7 @@ async fn a_client_takes_part_in_rosters_and_channels() {
     let node = start(builder("a").resp("127.0.0.1:0")).await;
     let levels = node.channel::<Player>("levels");
     let mut messages = levels.subscribe().await.unwrap();
-    let mut client = Client::of(&node).await;
+    let mut client = Client::connect(node.resp_address().unwrap()).await;
     let conversation = r#"
         TRACK lobby ann '{"level":7}' => :1
         PUBLISH levels '{"level":8}' => :1
@@ -186,7 +186,7 @@ async fn a_client_takes_part_in_rosters_and_channels() {
 async fn match_takes_a_party_from_its_queue_to_its_result_in_both_modes() {
     for mode in [RespMode::Local, RespMode::Primary] {
         let node = start(builder("a").resp("127.0.0.1:0").resp_mode(mode)).await;
-        let (mut backend, mut server) = (Client::of(&node).await, Client::of(&node).await);
+        let (mut backend, mut server) = (Client::connect(node.resp_address().unwrap()).await, Client::connect(node.resp_address().unwrap()).await);
         let queue = format!("MATCH QUEUE arena t1 '{POOL}' '{TICKET}'");
         let offer = format!("MATCH OFFER arena '{SERVER}' 0");
         assert_eq!(backend.call_json("MATCH STATUS arena ann").await["state"], "idle");
@@ -225,7 +225,7 @@ async fn an_acl_file_restricts_its_users() {
     let mut config = config();
     config.resp.acl_file = Some(file.path().to_owned());
     let node = start(Node::builder("a").config(config).resp("127.0.0.1:0")).await;
-    Client::of(&node).await.expect("
+    Client::connect(node.resp_address().unwrap()).await.expect("
         GET scores:ann => -NOAUTH
         AUTH game game-secret => +OK
         SET scores:ann 3 => +OK

@@ -13,6 +13,4 @@ mod keys;
 mod matchmaking;
 mod nodes;
 mod plans;
-#[cfg(feature = "resp")]
-mod resp_client;
 mod rosters;

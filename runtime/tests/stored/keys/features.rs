@@ -24,7 +24,7 @@ use super::battle::{Battle, Describe, Score, Win, ranked, sorted, ticket};
 use crate::fixtures::data_dir_with;
 use crate::nodes::{TIMEOUT, builder, start};
 #[cfg(feature = "resp")]
-use crate::resp_client::Client;
+use runtime_harness::resp_client::Client;
 
 /// Two runs of a node. The first is in the file's checkpoint and leaves, the second is in its journal and is killed. Each
 /// has its own keys and kinds of actor.
@@ -215,7 +215,7 @@ async fn the_failed_actors_restart_from_their_snapshots() {
 async fn the_redis_data_opens_whole_in_both_modes() {
     for mode in [RespMode::Local, RespMode::Primary] {
         let (_data_dir, node) = open(builder("a").resp("127.0.0.1:0").resp_mode(mode)).await;
-        let mut listener = Client::of(&node).await;
+        let mut listener = Client::connect(node.resp_address().unwrap()).await;
         listener
             .expect(
                 "
@@ -225,7 +225,7 @@ async fn the_redis_data_opens_whole_in_both_modes() {
             )
             .await;
         for run in RUNS {
-            let mut client = Client::of(&node).await;
+            let mut client = Client::connect(node.resp_address().unwrap()).await;
             let info = client.call(&format!("XINFO STREAM {run}:log")).await;
             for field in [
                 "last-generated-id 4-0",
@@ -276,7 +276,7 @@ async fn the_scripts_run_by_their_digests() {
     )
     .await;
     for (run, [loaded, evaluated]) in RUNS.into_iter().zip(SCRIPTS) {
-        Client::of(&node)
+        Client::connect(node.resp_address().unwrap())
             .await
             .expect(&format!(
                 "

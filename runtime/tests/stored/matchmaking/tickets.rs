@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 
 use crate::fixtures::copy_of;
 use crate::nodes::{builder, start};
-use crate::resp_client::Client;
+use runtime_harness::resp_client::Client;
 
 async fn start_node(data_dir: &Path) -> (Node, Client) {
     let node = start(builder("a").data_dir(data_dir).resp("127.0.0.1:0")).await;
-    let client = Client::of(&node).await;
+    let client = Client::connect(node.resp_address().unwrap()).await;
     (node, client)
 }
 
@@ -56,7 +56,10 @@ async fn an_open_ticket_keeps_its_waiting_time() {
     let queued_by: u64 = client.call("GET queued-by").await.parse().unwrap();
     let at_least = now_ms().saturating_sub(queued_by).min(3_600_000);
 
-    let (mut server, command) = (Client::of(&node).await, queue("ann"));
+    let (mut server, command) = (
+        Client::connect(node.resp_address().unwrap()).await,
+        queue("ann"),
+    );
     tokio::join!(client.until_state(&command, "matched"), async {
         let offered = server
             .call(r#"MATCH OFFER arena '{"address":"127.0.0.1:7777"}' 0"#)
