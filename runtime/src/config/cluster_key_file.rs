@@ -15,7 +15,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reads the keys.
 pub(super) fn read(file: &str) -> Result<Vec<ClusterKey>, String> {
-    let text = text::read(file).map_err(|error| format!("which cannot be read: {error}"))?;
+    let bytes = std::fs::read(file).map_err(|error| format!("which cannot be read: {error}"))?;
+    let text = text::decode(&bytes)
+        .map_err(|_| "which is neither UTF-8 nor UTF-16 with a byte-order mark")?;
     let lines = (1..)
         .zip(text.lines().map(str::trim))
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));

@@ -86,9 +86,16 @@ impl Layers {
             path: path.to_owned(),
             line: line_of(text, offset),
         };
-        let table = DeTable::parse(text).map_err(|error| ConfigError::NotToml {
-            at: at(error.span().map_or(text.len(), |span| span.start)),
-            message: error.message().to_owned(),
+        let table = DeTable::parse(text).map_err(|error| {
+            let offset = error.span().map_or(text.len(), |span| span.start);
+            // The line is not shown, because it may have a password. An editor shows plain ASCII.
+            let found = text.get(offset..).and_then(|rest| rest.chars().next());
+            let found = found.filter(|it| !it.is_ascii_graphic() && !it.is_ascii_whitespace());
+            let found = found.map_or_else(String::new, |it| format!("; found {it:?}"));
+            ConfigError::NotToml {
+                at: at(offset),
+                message: format!("{}{found}", error.message()),
+            }
         })?;
         for entry in entries(table.get_ref()) {
             let source = at(entry.offset);
@@ -503,6 +510,19 @@ mod tests {
                 error.contains(&format!("line {line}:")),
                 "{text:?}: {error}"
             );
+        }
+    }
+
+    #[test]
+    fn a_syntax_error_shows_a_character_that_an_editor_does_not() {
+        for (text, found) in [
+            ("name\u{a0}= \"a\"", r"'\u{a0}'"),
+            ("name =\u{a0}\"a\"", r"'\u{a0}'"),
+            ("\u{200b}name = \"a\"", r"'\u{200b}'"),
+            ("name = \u{201c}a\u{201d}", "'\u{201c}'"),
+        ] {
+            let error = from_text(text).unwrap_err().to_string();
+            assert!(error.contains(found), "{text:?}: {error}");
         }
     }
 

@@ -718,7 +718,8 @@ fn parse_bytes(value: &Value) -> Option<usize> {
     let (Value::Untyped(text) | Value::Text(text)) = value else {
         return parse_count(value);
     };
-    usize::try_from(text.parse::<ByteSize>().ok()?.as_u64()).ok()
+    let size: ByteSize = text.replace(char::is_whitespace, " ").parse().ok()?;
+    usize::try_from(size.as_u64()).ok()
 }
 
 #[cfg(test)]
@@ -780,6 +781,7 @@ mod tests {
         assert_eq!(parse_bytes(&Value::Integer(65_536)), Some(65_536));
         assert_eq!(parse_bytes(&untyped("64KiB")), Some(65_536));
         assert_eq!(parse_bytes(&Value::Text("2 MiB".into())), Some(2 << 20));
+        assert_eq!(parse_bytes(&untyped("2\u{a0}MiB")), Some(2 << 20));
         assert_eq!(parse_bytes(&untyped("64kB")), Some(64_000));
         let huge = Layers::new().flag("--limits-max-memory-bytes", Some("99999999999GiB"));
         assert!(huge.and_then(Layers::finish).is_err());

@@ -64,8 +64,8 @@ pub(super) fn check(node: &Node) -> Vec<Finding> {
         .lock()
         .is_some_and(|at| at.elapsed() < RECENT_REFUSAL)
     {
-        findings.push(Finding::note("a node or a command with another key, cluster name or settings was refused in the last 30 s",
-            "The log has its address and the reason. Give it this cluster's settings, or stop it.",
+        findings.push(Finding::note("a node or a command with another release, key, cluster name or settings was refused in the last 30 s",
+            "The log has its address and the reason. Give it this cluster's release and settings, or stop it.",
         ));
     }
     if stats.differing_rows > 0 {
