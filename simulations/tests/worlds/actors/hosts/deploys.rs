@@ -497,3 +497,39 @@ fn a_seat_is_found_until_the_timeout_for_joining_or_for_reconnecting_ends() {
         drop(seat);
     });
 }
+
+#[test]
+fn a_move_does_not_restart_a_seat_s_reservation() {
+    for seed in seeds(0..2) {
+        run(seed, |world| {
+            let first = host::<CURRENT>(world, "n0");
+            let seat = call(world, async |guilds| {
+                let found = guilds.pool("trio", 3).queue(["ann", "bob", "cy"], 0).await;
+                let id = found.unwrap().id;
+                guilds.join(&id, "ann").await.unwrap().hold();
+                guilds.join(&id, "cy").await.unwrap()
+            });
+            let seated = |world: &World| {
+                let guilds = guilds::<CURRENT>(world, "n3");
+                ["ann", "bob", "cy"].map(|player| guilds.matches_of(player).len())
+            };
+            // Ann has 3 s to return, and Bob 30 s to join.
+            let second = host::<CURRENT>(world, "n1");
+            world.run_for(secs(2));
+            drop(first);
+            world.run_for(secs(1) / 2);
+            assert_eq!(seated(world), [1, 1, 1]);
+            world.run_for(secs(3) / 2);
+            assert_eq!(seated(world), [0, 1, 1]);
+
+            let _third = host::<CURRENT>(world, "n2");
+            world.run_for(secs(20));
+            drop(second);
+            world.run_for(secs(5));
+            assert_eq!(seated(world), [0, 1, 1]);
+            world.run_for(secs(3));
+            assert_eq!(seated(world), [0, 0, 1]);
+            drop(seat);
+        });
+    }
+}

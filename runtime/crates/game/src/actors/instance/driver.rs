@@ -175,6 +175,7 @@ impl<A: Hosted> Driver<A> {
         }
         if can_move() && !turn.ctx.waiting() {
             inner.has_moved.set(true);
+            (inner.seating.borrow_mut()).suspend_reservations(Instant::now());
             let is_saved = self.here.write_snapshot(turn.actor);
             inner.wants_snapshot.set(!is_saved);
             // Suspend the actor, so that no timer runs after the final snapshot.

@@ -2,7 +2,8 @@
 //!
 //! A connected player has an ephemeral entry in a set, owned by a session on the player's node.
 //! While that entry is missing, the seat stays reserved for up to `Hosted::COMEBACK`, or
-//! `Hosted::JOIN_TIMEOUT` if the player has not joined yet.
+//! `Hosted::JOIN_TIMEOUT` if the player has not joined yet. A move keeps the remaining time, so that a
+//! deploy cannot prolong it. After a crash it begins again, because the snapshot may be outdated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -60,6 +61,9 @@ struct SeatedPlayer {
     has_joined: bool,
     #[serde(skip)]
     reserved_until: Option<Instant>,
+    /// What was left of the reservation at a move, until the next host has resumed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reserved_ms: Option<u64>,
 }
 
 impl Seating {
@@ -283,13 +287,22 @@ impl Seating {
             SeatCall::Reserve | SeatCall::Join => {
                 *player = SeatedPlayer {
                     has_joined: player.has_joined || call == SeatCall::Join,
-                    reserved_until: None,
+                    ..SeatedPlayer::default()
                 };
                 self.has_changed = true;
             }
         }
         self.needs_expiry_check = true;
         true
+    }
+
+    /// Records what is left of each reservation, for the last snapshot before a move.
+    pub(in crate::actors) fn suspend_reservations(&mut self, now: Instant) {
+        for player in self.players.values_mut() {
+            if let Some(until) = player.reserved_until {
+                player.reserved_ms = Some(until.saturating_duration_since(now).as_millis() as u64);
+            }
+        }
     }
 
     /// Frees the seats whose reservations have expired. Returns each player and whether to notify
@@ -304,7 +317,10 @@ impl Seating {
         let reports_no_shows =
             self.is_group && self.players.values().any(|player| player.has_joined);
         let gone = self.players.extract_if(.., |name, player| {
-            let grace = if player.has_joined {
+            let grace = if let Some(remaining_ms) = player.reserved_ms.take() {
+                self.has_changed = true;
+                Duration::from_millis(remaining_ms)
+            } else if player.has_joined {
                 reconnect_timeout
             } else {
                 join_timeout
