@@ -89,8 +89,8 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
         ),
         StateEvent::AwaitingStartupQuorum(shortfall) if shortfall.is_refused => warn!(
             %node,
-            "this node is not ready, and {shortfall}. Give this node the release, keys and settings of the nodes that are \
-             ready. Do not restart those: they have the data"
+            "this node is not ready, and {shortfall}. Give this node the keys and settings of the nodes that are ready. \
+             Do not restart those: they have the data"
         ),
         StateEvent::AwaitingStartupQuorum(shortfall) => warn!(
             %node,
