@@ -50,6 +50,11 @@ export interface NodeOptions {
   zone?: string;
   /** Persists the data in a subdirectory of this directory, named after the node. */
   dataDir?: string;
+  /**
+   * Whether the last node of a cluster on loopback without `dataDir` saves the data below `.headcount/` in the working
+   * directory when it leaves, for the next start. Default `true`.
+   */
+  saveOnLeave?: boolean;
   gossipInterval?: Time;
   /** How long a peer may be silent before it is down: 400 ms to 20 s, 3 s by default. A crash is detected sooner. */
   detectionTime?: Time;

@@ -134,6 +134,10 @@ pub struct Config {
     /// The directory for persistence. The node uses a subdirectory with its name. Default: none, so
     /// data is kept only in memory.
     pub data_dir: Option<PathBuf>,
+    /// Whether the last node of a cluster on loopback saves the data below `.headcount/` in the
+    /// working directory when it leaves, for the next start. With a [`data_dir`](Self::data_dir),
+    /// the data is kept there instead. Default true.
+    pub save_on_leave: bool,
     /// Time between gossip rounds, 50 ms to 5 s; the same on all nodes. Default 200 ms.
     pub gossip_interval: Duration,
     /// The approximate time after which an unresponsive node is marked Down and its ephemeral
@@ -185,6 +189,7 @@ impl Default for Config {
             cluster_size: 0,
             zone: None,
             data_dir: None,
+            save_on_leave: true,
             gossip_interval: Duration::from_millis(200),
             detection_time: Duration::from_secs(3),
             grace: DEFAULT_GRACE,

@@ -102,6 +102,10 @@ pub(super) const SETTINGS: &[Setting] = &[
         field: Field::Path(|c| &mut c.data_dir),
     },
     Setting {
+        key: "save_on_leave",
+        field: Field::Bool(|c| &mut c.save_on_leave),
+    },
+    Setting {
         key: "gossip_interval",
         field: Field::Duration(|c| &mut c.gossip_interval, None),
     },

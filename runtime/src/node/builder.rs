@@ -142,6 +142,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Sets whether the last node of a cluster on loopback saves the data below `.headcount/` for
+    /// the next start, as it does by default. See [`Config::save_on_leave`].
+    pub fn save_on_leave(mut self, save: bool) -> Self {
+        self.config.save_on_leave = save;
+        self
+    }
+
     /// Sets how long a peer may be silent before it is Down: 400 ms to 20 s at the default gossip
     /// interval, and 3 s by default. Use the same value on all nodes.
     ///

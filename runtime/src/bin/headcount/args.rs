@@ -131,6 +131,10 @@ pub(crate) struct NodeArgs {
     /// [default: in memory only]
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) data_dir: Option<String>,
+    /// Whether the last node of a cluster on loopback without --data-dir saves the data below
+    /// .headcount/ for the next start [default: true]
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) save_on_leave: Option<String>,
     /// Where the data is stored: `cluster`, or a Redis URL,
     /// redis://user:password@host:port/database. Other users of the machine can see flags, so put a
     /// URL with a password in `HEADCOUNT_BACKEND` or the configuration file [default: cluster]

@@ -193,6 +193,7 @@ fn load_config(args: &NodeArgs) -> Result<Config, ConfigError> {
         .flag("--resp-listen", args.resp_listen.as_deref())?
         .flag("--resp-mode", args.resp_mode.as_deref())?
         .flag("--require-join", args.require_join.as_deref())?
+        .flag("--save-on-leave", args.save_on_leave.as_deref())?
         .flag("--cluster-size", args.cluster_size.as_deref())?
         .flag("--zone", args.zone.as_deref())?
         .flag("--data-dir", args.data_dir.as_deref())?
