@@ -73,6 +73,7 @@ impl RedisNodeBuilder {
     /// [`NodeError::Config`], and [`NodeError::Backend`] with the errors of
     /// [`RedisBuilder::connect`].
     pub async fn start(self) -> Result<RedisNode, NodeError> {
+        self.config.check_nothing_is_lost()?;
         let me = self.config.redis_node_name(headcount_redis::random())?;
         let membership = Membership::start(me, self.options, self.config.presence_limits()).await?;
         let presence = &membership.presence;

@@ -25,7 +25,7 @@ export {
   type ServerOptions,
   type Ticket,
 } from "./game/game-server.js";
-export type { Bytes, NodeOptions, Time } from "./options.js";
+export type { Bytes, NodeOptions, Path, Time } from "./options.js";
 export {
   type Change,
   type CountUpdate,

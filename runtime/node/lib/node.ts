@@ -9,6 +9,7 @@ import type { ValueOptions } from "./data/json-values.js";
 import { Leaderboard, type LeaderboardOptions } from "./game/leaderboard.js";
 import { toJsonOrWarn } from "./native/json-arguments.js";
 import { native, modulePath } from "./native/index.js";
+import { readOptions, toPlain } from "./option-values.js";
 import { type NodeOptions, checkRedisOptions, environment, selectsRedis, toOptionError, toToml } from "./options.js";
 import { Lock } from "./data/lock.js";
 import { Matchmaking } from "./game/matchmaking.js";
@@ -143,26 +144,19 @@ export class Node extends EventEmitter<NodeEvents> {
    * for the cluster's data. On Redis, it resolves once it has its lease.
    */
   static async start(options: NodeOptions = {}): Promise<Node> {
-    if (typeof options !== "object" || (options as unknown) === null)
-      throw createError(
-        "BADOPTION",
-        'options must be an object, such as { seeds: ["127.0.0.1:7946", "127.0.0.1:7947"] }',
-      );
-    const { fromEnv, ...settings } = options;
+    const { fromEnv, ...settings } = readOptions("Node.start", options);
     if (fromEnv !== undefined && typeof fromEnv !== "boolean")
       throw createError("BADOPTION", `the option \`fromEnv\` must be true or false, not ${JSON.stringify(fromEnv)}`);
     checkRedisOptions(settings.redis);
+    const toml = toToml(toPlain(settings));
     if (settings.redis && settings.backend === undefined && !fromEnv)
       throw createError("BADOPTION", 'the option `redis` needs `backend`, with a URL or "redis"');
     const dispatcher = new Dispatcher();
     const call = nextCallId();
     let id: number | undefined;
     try {
-      const toml = toToml(settings);
-      const unread = fromEnv === undefined && native.unreadVariablesWarning(toml, environment());
-      if (unread) warn(`${unread}. Pass \`fromEnv: true\` to use the variables, or \`fromEnv: false\` to ignore them`);
-      const variables = fromEnv ? environment() : {};
-      const started = native.start(toml, () => dispatcher.dispatch(native.take(started)), call, variables);
+      const wake = (): void => dispatcher.dispatch(native.take(started));
+      const started = native.start(toml, wake, call, environment(), fromEnv);
       id = started;
       await dispatcher.waitFor(call);
       return new Node(id, dispatcher);
@@ -441,10 +435,23 @@ export function resolveNode(source: NodeSource, user: ClusterFeature): { node: P
     return { node, ownsNode: false };
   }
   if (selectsRedis(source as NodeOptions)) throw unsupportedError(user);
-  return { node: Node.start(source as NodeOptions), ownsNode: true };
+  return { node: Node.start(source as NodeOptions).then((it) => checkOwnNode(it, user)), ownsNode: true };
+}
+
+/** The file in `HEADCOUNT_CONFIG` can select Redis too. */
+function checkOwnNode(node: Node, user: ClusterFeature): Node {
+  try {
+    node.requireCluster(user);
+    return node;
+  } catch (error) {
+    node.kill();
+    throw error;
+  }
 }
 
 function checkGivenNode(node: Node, user: ClusterFeature): Node {
+  if (!(node as Partial<Node> | null)?.leave)
+    throw createError("BADOPTION", `${user} takes a promise of a node, but not a promise of options; await them first`);
   if (node.modulePath !== modulePath)
     throw createError(
       "BADOPTION",

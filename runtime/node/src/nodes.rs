@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use headcount::backend::redis::RedisNode;
-use headcount::config::{ConfigError, Layers};
+use headcount::config::{ConfigError, Interface, Layers};
 use headcount::node::SaveError;
 use headcount::{AnyNode, Config, Error, Node, RedisCallKind};
 use napi_derive::napi;
@@ -66,19 +66,24 @@ pub(crate) fn backend_of(node: &AnyNode) -> Backend<'_> {
 }
 
 /// Starts a node and returns its number. `options` holds settings in TOML, which `variables`
-/// override. `call` completes once the node is listening.
+/// override if `from_env` is true. `call` completes once the node is listening.
 #[napi]
 pub fn start(
     options: String,
     wake: Wake,
     call: CallId,
     variables: Variables,
+    from_env: Option<bool>,
 ) -> Result<u32, CodedError> {
     let variables = (variables.into_iter()).map(|(name, value)| (name.into(), value.into()));
     let config = Layers::new()
         .text("options", &options)
-        .and_then(|layers| layers.environment(variables))
-        .and_then(Layers::finish)
+        .and_then(|layers| match from_env {
+            Some(true) => layers.environment(variables),
+            Some(false) => layers.environment([]),
+            None => layers.unread_environment(variables, Interface::NodeJs),
+        })
+        .and_then(|layers| layers.finish_for_start(Interface::NodeJs))
         .map_err(option_error)?;
     let (queue, node) = (EventQueue::new(wake), Arc::new(OnceLock::new()));
     let runtime = match config.redis.url {
@@ -97,20 +102,6 @@ pub fn start(
         nodes.push(Some(OpenNode { queue, node, task }));
         nodes.len() as u32 - 1
     }))
-}
-
-/// The warning for a node that ignores `variables`, if that matters.
-#[napi]
-pub fn unread_variables_warning(
-    options: String,
-    variables: Variables,
-) -> Result<Option<String>, CodedError> {
-    if variables.is_empty() {
-        return Ok(None);
-    }
-    let layers = Layers::new().text("options", &options);
-    let config = layers.and_then(Layers::finish).map_err(option_error)?;
-    Ok(config.unread_variables_warning(|name| variables.get(name).map(Into::into)))
 }
 
 fn option_error(error: ConfigError) -> CodedError {

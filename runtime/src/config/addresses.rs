@@ -294,7 +294,6 @@ mod tests {
             listen: mapped(1),
             advertise: Some(mapped(1)),
             http: Some(mapped(2)),
-            require_key: true,
             ..Config::default()
         };
         config.resp.listen = Some(mapped(3));

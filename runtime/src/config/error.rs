@@ -5,6 +5,7 @@
 //! none is close.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use headcount_cluster::primitives::id::MAX_NODE_ID_BYTES;
@@ -61,6 +62,88 @@ pub enum ConfigError {
         /// A description of the allowed values.
         allowed: String,
     },
+    /// Other machines could reach the node, but it has no cluster key.
+    #[error(
+        "there is no cluster key, so any process that reaches this node at {ip} could read and \
+         delete all data. {}",
+        interface.key_advice()
+    )]
+    #[non_exhaustive]
+    NoKey {
+        /// The address in `listen` or `advertise` that is not a loopback address.
+        ip: IpAddr,
+        #[doc(hidden)]
+        interface: Interface,
+    },
+    /// The environment has settings, but the program neither reads it nor says that it ignores it.
+    #[error(
+        "this program does not read the environment, so it would ignore {}. {}",
+        variables.join(", "),
+        interface.environment_advice()
+    )]
+    #[non_exhaustive]
+    UnreadVariables {
+        /// The names of the variables.
+        variables: Vec<String>,
+        #[doc(hidden)]
+        interface: Interface,
+    },
+    /// [`NodeBuilder::config`](crate::NodeBuilder::config) has replaced earlier settings.
+    #[error(
+        "`NodeBuilder::config` would discard these earlier settings: {}. Call it before the \
+         builder's other methods",
+        keys.join(", ")
+    )]
+    #[non_exhaustive]
+    Discarded {
+        /// The keys of the settings.
+        keys: Vec<String>,
+    },
+}
+
+/// The interface through which a node is started, in whose words an error gives advice.
+#[doc(hidden)] // for the CLI and the npm package
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Interface {
+    Rust,
+    Cli,
+    NodeJs,
+}
+
+impl Interface {
+    fn key_advice(self) -> &'static str {
+        match self {
+            Self::Rust => {
+                "Generate one with `headcount keygen` or `openssl rand -base64 32`, and give it to \
+                 every node: with `NodeBuilder::keys`, or in HEADCOUNT_KEYS if the program reads the \
+                 environment. To run without a key on a trusted network, call \
+                 `NodeBuilder::require_key(false)` or set HEADCOUNT_REQUIRE_KEY=false"
+            }
+            Self::Cli => {
+                "Generate one with `headcount keygen`, and give it to every node: in HEADCOUNT_KEYS, \
+                 or in a file that `keys_file` names. To run without a key on a trusted network, \
+                 pass --require-key=false or set `require_key = false`"
+            }
+            Self::NodeJs => {
+                "Generate one with `npx headcount keygen`, and give it to every node: as \
+                 `keys: [key]`, or in HEADCOUNT_KEYS with `fromEnv: true`. To run without a key on \
+                 a trusted network, pass `requireKey: false`"
+            }
+        }
+    }
+
+    fn environment_advice(self) -> &'static str {
+        match self {
+            // The CLI always reads the environment.
+            Self::Rust | Self::Cli => {
+                "To use the variables, start the node with `AnyNode::from_env`, or with settings \
+                 from `Layers::environment`. To ignore them, call `NodeBuilder::ignore_environment`"
+            }
+            Self::NodeJs => {
+                "Pass `fromEnv: true` to use the variables, or `fromEnv: false` to ignore them"
+            }
+        }
+    }
 }
 
 impl ConfigError {
@@ -94,7 +177,10 @@ impl ConfigError {
             Self::Unreadable { .. }
             | Self::NotToml { .. }
             | Self::UnknownKey { .. }
-            | Self::UnknownVariable { .. } => None,
+            | Self::UnknownVariable { .. }
+            | Self::NoKey { .. }
+            | Self::UnreadVariables { .. }
+            | Self::Discarded { .. } => None,
         }
     }
 

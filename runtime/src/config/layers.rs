@@ -5,20 +5,23 @@
 //! not during an outage.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 use headcount_cluster::platform::text;
 use toml::de::{DeTable, DeValue};
 
 use super::Config;
-use super::error::{Advice, ConfigError, Source};
+use super::error::{Advice, ConfigError, Interface, Source};
 use super::service_variables::is_service_variable;
-use super::setting::{SETTINGS, Setting, VARIABLE_PREFIX, Value, variable_for};
+use super::setting::{SETTINGS, Setting, VARIABLE_PREFIX, Value, discarded_settings, variable_for};
 
-/// Variables with the `HEADCOUNT_` prefix that belong to the CLI and are not settings.
-const CLI_VARIABLES: [&str; 4] = [
-    "HEADCOUNT_CONFIG",
+/// The variable that names a configuration file.
+const FILE_VARIABLE: &str = "HEADCOUNT_CONFIG";
+
+/// Variables with the `HEADCOUNT_` prefix that are not settings.
+const OTHER_VARIABLES: [&str; 4] = [
+    FILE_VARIABLE,
     "HEADCOUNT_LOG",
     "HEADCOUNT_IMPORT_FROM",
     "HEADCOUNT_EXPORT_TO",
@@ -107,19 +110,30 @@ impl Layers {
         Ok(self)
     }
 
-    /// Applies the `HEADCOUNT_*` environment variables. It ignores all others, and those that
-    /// Kubernetes sets for a Service whose name begins with `headcount`.
+    /// Applies the file that `HEADCOUNT_CONFIG` names, if any, and then the other `HEADCOUNT_*`
+    /// environment variables. It skips those that Kubernetes sets for a Service whose name begins
+    /// with `headcount`.
     ///
-    /// A node whose settings lack this layer warns if it ignores `HEADCOUNT_CLUSTER` or a variable
-    /// for its key. To ignore them on purpose, pass no variables.
+    /// A node whose settings lack this layer does not start if a variable would change them, unless
+    /// it [ignores the environment](crate::NodeBuilder::ignore_environment).
     ///
     /// # Errors
-    /// [`ConfigError::UnknownVariable`], [`ConfigError::BadValue`].
+    /// [`ConfigError::UnknownVariable`], and the errors of [`file`](Self::file).
+    /// [`ConfigError::BadValue`] also for an empty variable that would erase an earlier value.
     pub fn environment(
         mut self,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, ConfigError> {
-        self.config.has_read_environment.0 = true;
+        self.config.provenance.covers_environment = true;
+        let variables: Vec<_> = variables.into_iter().collect();
+        if let Some((_, path)) = variables.iter().find(|(name, _)| name == FILE_VARIABLE) {
+            if path.is_empty() {
+                let source = Source::Variable(FILE_VARIABLE.to_owned());
+                let error = ConfigError::bad_value("config", "empty", "a path, or unset");
+                return Err(error.at_source(Some(&source)));
+            }
+            self = self.file(path)?;
+        }
         for (name, value) in variables {
             let Some(name) = name
                 .to_str()
@@ -127,7 +141,8 @@ impl Layers {
             else {
                 continue;
             };
-            if CLI_VARIABLES.contains(&name) || is_service_variable(name, &value.to_string_lossy())
+            if OTHER_VARIABLES.contains(&name)
+                || is_service_variable(name, &value.to_string_lossy())
             {
                 continue;
             }
@@ -135,19 +150,43 @@ impl Layers {
                 let names = SETTINGS
                     .iter()
                     .map(Setting::variable)
-                    .chain(CLI_VARIABLES.map(str::to_owned));
+                    .chain(OTHER_VARIABLES.map(str::to_owned));
                 return Err(ConfigError::UnknownVariable {
                     variable: name.to_owned(),
                     advice: Advice::for_name(name, names),
                 });
             };
+            let source = Source::Variable(name.to_owned());
+            // A deployment's template yields an empty variable if its own input is missing.
+            if is_blank(&value)
+                && discarded_settings(&self.config, &Config::default()).contains(&setting.key)
+            {
+                let given = "empty, which would erase the value from a file or the program";
+                let error = ConfigError::bad_value(setting.key, given, "given a value, or unset");
+                return Err(error.at_source(Some(&source)));
+            }
             let value = match value.to_str() {
                 Some(text) => Value::Untyped(text.to_owned()),
                 None => Value::Other("not UTF-8".to_owned()),
             };
-            self.apply(setting, &value, Source::Variable(name.to_owned()))?;
+            self.apply(setting, &value, source)?;
         }
         Ok(self)
+    }
+
+    /// Takes the place of [`environment`](Self::environment) in a program that does not read
+    /// `variables`.
+    ///
+    /// # Errors
+    /// [`ConfigError::UnreadVariables`] if they would change the settings so far.
+    #[doc(hidden)] // for the npm package, whose environment is `process.env`
+    pub fn unread_environment(
+        self,
+        variables: impl IntoIterator<Item = (OsString, OsString)>,
+        interface: Interface,
+    ) -> Result<Self, ConfigError> {
+        self.config.check_unread(variables, interface)?;
+        self.environment([])
     }
 
     /// Applies the value of a command-line flag, if it was given. `flag` is the flag's name
@@ -178,8 +217,30 @@ impl Layers {
     /// # Errors
     /// [`ConfigError::BadValue`] with the source of the value.
     pub fn finish(self) -> Result<Config, ConfigError> {
-        match self.config.cluster_config() {
-            Ok(_) => Ok(self.config),
+        let checked = self.config.cluster_config().map(drop);
+        self.conclude(checked)
+    }
+
+    /// Like [`finish`](Self::finish), for settings with which a node starts unchanged. It also makes
+    /// the checks of the start, so that their errors name the source and suit the interface.
+    ///
+    /// # Errors
+    /// Also [`ConfigError::NoKey`].
+    #[doc(hidden)] // for the CLI and the npm package
+    pub fn finish_for_start(self, interface: Interface) -> Result<Config, ConfigError> {
+        let config = &self.config;
+        let checked = config
+            .cluster_config()
+            .and_then(|cluster| match config.redis.url {
+                None => config.check_start(&cluster, interface),
+                Some(_) => Ok(()),
+            });
+        self.conclude(checked)
+    }
+
+    fn conclude(self, checked: Result<(), ConfigError>) -> Result<Config, ConfigError> {
+        match checked {
+            Ok(()) => Ok(self.config),
             Err(error) => {
                 let source = error.key().and_then(|key| self.sources.get(key)).cloned();
                 Err(error.at_source(source.as_ref()))
@@ -199,6 +260,11 @@ impl Layers {
         self.sources.insert(setting.key, source);
         Ok(())
     }
+}
+
+/// Whether a variable has nothing but spaces and the commas of a list.
+pub(super) fn is_blank(value: &OsStr) -> bool {
+    (value.to_str()).is_some_and(|text| text.chars().all(|it| it.is_whitespace() || it == ','))
 }
 
 fn unknown_key(key: String, at: Source) -> ConfigError {
@@ -609,6 +675,38 @@ mod tests {
                 message.starts_with("HEADCOUNT_KEYS: setting `keys` is empty"),
                 "{message}"
             );
+        }
+    }
+
+    #[test]
+    fn an_empty_variable_never_erases_an_earlier_value() {
+        for blank in ["", " ", ","] {
+            let variables = || [("HEADCOUNT_SEEDS".into(), blank.into())];
+            let file = Layers::new().text("h.toml", "seeds = ['a:1']").unwrap();
+            let message = file.environment(variables()).unwrap_err().to_string();
+            let expected = "HEADCOUNT_SEEDS: setting `seeds` is empty, which would erase";
+            assert!(message.starts_with(expected), "{message}");
+            let alone = Layers::new().environment(variables()).unwrap();
+            assert_eq!(alone.finish(), Ok(Config::default()));
+        }
+    }
+
+    #[test]
+    fn the_file_of_the_environment_is_above_earlier_layers_and_below_its_variables() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "name = 'file'\ncluster = 'file'").unwrap();
+        let variables = [
+            ("HEADCOUNT_NAME".into(), "variable".into()),
+            ("HEADCOUNT_CONFIG".into(), file.path().into()),
+        ];
+        let program = Layers::new()
+            .text("options", "cluster = 'program'")
+            .unwrap();
+        let config = program.environment(variables).unwrap().finish().unwrap();
+        assert_eq!(config.name.as_deref(), Some("variable"));
+        assert_eq!(config.cluster, "file");
+        for missing in ["", "no-such-file.toml"] {
+            assert!(from_environment(&[("HEADCOUNT_CONFIG", missing)]).is_err());
         }
     }
 

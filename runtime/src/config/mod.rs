@@ -15,13 +15,14 @@ mod backend;
 pub(crate) mod cluster_key_file;
 mod error;
 mod layers;
+mod lost_settings;
 mod passwords;
 mod redis;
 mod resp;
 pub(crate) mod seed_routes;
 mod service_variables;
 mod setting;
-mod unread_variables;
+mod start_checks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -34,14 +35,16 @@ use headcount_cluster::keyring::MAX_KEYS;
 use headcount_cluster::primitives::limits::DEFAULT_GRACE;
 use headcount_presence::types::limits::MAX_VOTERS;
 
+#[doc(hidden)]
+pub use error::Interface;
 pub use error::{Advice, ConfigError, Source};
 pub use layers::Layers;
+use lost_settings::Provenance;
 #[doc(hidden)]
 pub use passwords::hide_passwords;
 pub use redis::{DESCRIBED, RedisConfig};
 pub use resp::{RespConfig, RespMode};
 pub(crate) use setting::discarded_settings;
-use unread_variables::HasReadEnvironment;
 
 #[doc(inline)]
 pub use headcount_cluster::keyring::UnknownMode;
@@ -87,8 +90,8 @@ pub struct Config {
     /// Default `headcount`.
     pub cluster: String,
     /// The cluster keys, 1 to 8. A process needs one of them to connect. The first encrypts
-    /// outgoing traffic, and any of them can decrypt incoming traffic. Default: none, so any
-    /// process that can reach this node can connect.
+    /// outgoing traffic, and any of them can decrypt incoming traffic. Default: none, which
+    /// [`require_key`](Self::require_key) admits only on loopback.
     pub keys: Vec<ClusterKey>,
     /// A file with one cluster key per line, instead of [`keys`](Self::keys). The node reloads it
     /// when it changes.
@@ -96,8 +99,8 @@ pub struct Config {
     /// How processes without a key are treated while a running cluster adopts its first key.
     /// Default [`KeyMode::Require`].
     pub key_mode: KeyMode,
-    /// Whether a node without a key refuses to use a non-loopback address. Default false: it logs a
-    /// warning.
+    /// Whether a node without a key refuses to start if `listen` or `advertise` is not a loopback
+    /// address. With false, any process that reaches it can read and delete all data. Default true.
     pub require_key: bool,
     /// The `ip:port` to listen on, for both UDP and TCP. With port 0, the operating system chooses
     /// the port. Given a range such as `127.0.0.1:7946-7955`, the node binds the first free port.
@@ -161,13 +164,11 @@ pub struct Config {
     /// Settings for using a Redis backend instead of a cluster. With a Redis backend, the only
     /// other settings that apply are the name and `limits`.
     pub redis: RedisConfig,
-    /// Limits on the node's data and topics. `limits.grace` is overridden by [`Config::grace`],
-    /// `limits.client_grace` by [`Config::client_grace`],
-    /// `limits.gossip_interval` by [`Config::gossip_interval`], `limits.home_requires` by
-    /// [`Config::home_requires`], `limits.voters` by [`Config::voters`], and `limits.cluster_size`
-    /// by [`Config::cluster_size`].
+    /// Limits on the node's data and topics. Its fields `grace`, `client_grace`, `gossip_interval`,
+    /// `home_requires`, `voters` and `cluster_size` are taken from the settings of the same names,
+    /// and another value in them is an error.
     pub limits: Limits,
-    pub(crate) has_read_environment: HasReadEnvironment,
+    pub(crate) provenance: Provenance,
 }
 
 impl Default for Config {
@@ -178,7 +179,7 @@ impl Default for Config {
             keys: Vec::new(),
             keys_file: None,
             key_mode: KeyMode::default(),
-            require_key: false,
+            require_key: true,
             listen: DEFAULT_LISTEN.to_owned(),
             http: None,
             http_token: None,
@@ -199,7 +200,7 @@ impl Default for Config {
             resp: RespConfig::default(),
             redis: RedisConfig::default(),
             limits: Limits::default(),
-            has_read_environment: HasReadEnvironment::default(),
+            provenance: Provenance::default(),
         }
     }
 }
@@ -215,7 +216,7 @@ impl Config {
         self.cluster_size = nodes;
     }
 
-    /// Validates every setting and returns the configuration of the cluster layer. If
+    /// Validates the value of every setting and returns the configuration of the cluster layer. If
     /// [`advertise`](Self::advertise) is not an IP address, this may block while it or the seeds
     /// are resolved.
     ///
@@ -228,6 +229,7 @@ impl Config {
     fn resolved_cluster_config(&self) -> Result<ClusterConfig, ConfigError> {
         setting::check_ranges(self)?;
         let voters = self.voter_ids()?;
+        self.check_derived_limits()?;
         let (listen, spare_ports) = self.listen_range("listen", &self.listen)?;
         let advertise = self.advertise_addr(listen, spare_ports)?;
         self.http_addrs()?;
@@ -241,25 +243,6 @@ impl Config {
         cluster.cluster.clone_from(&self.cluster);
         cluster.alike = self.shared_settings();
         cluster.keyring = self.keyring()?;
-        let is_exposed = !listen.ip().is_loopback() || !advertise.ip().is_loopback();
-        let needs_key = cluster
-            .keyring
-            .as_ref()
-            .is_some_and(|keyring| keyring.mode() == KeyMode::Require);
-        if self.require_key && is_exposed && !needs_key {
-            let given = if cluster.keyring.is_none() {
-                "this node has no key"
-            } else {
-                "this node's `key_mode` also admits nodes without a key"
-            };
-            let allowed = "false, unless `keys` is set (`headcount keygen` generates a key) and \
-                           `key_mode` is unset, or `listen` and `advertise` are loopback addresses";
-            return Err(ConfigError::bad_value(
-                "require_key",
-                format!("true, while {given}, and it listens on {listen}"),
-                allowed,
-            ));
-        }
         cluster.advertise = advertise;
         cluster.seeds.clone_from(&self.seeds);
         cluster.join_timeout = self.join_timeout;
@@ -380,6 +363,41 @@ impl Config {
         limits
     }
 
+    /// Refuses a limit that [`presence_limits`](Self::presence_limits) would overwrite.
+    fn check_derived_limits(&self) -> Result<(), ConfigError> {
+        type IsEqual = fn(&Limits, &Limits) -> bool;
+        let derived: [(&str, &str, IsEqual); 7] = [
+            ("cluster_size", "cluster_size", |a, b| {
+                a.cluster_size == b.cluster_size
+            }),
+            ("grace", "grace", |a, b| a.grace == b.grace),
+            ("client_grace", "client_grace", |a, b| {
+                a.client_grace == b.client_grace
+            }),
+            ("gossip_interval", "gossip_interval", |a, b| {
+                a.gossip_interval == b.gossip_interval
+            }),
+            ("home_requires", "home_requires", |a, b| {
+                a.home_requires == b.home_requires
+            }),
+            ("voters", "voters", |a, b| a.voters == b.voters),
+            ("is_primary_candidate", "resp.mode", |a, b| {
+                a.is_primary_candidate == b.is_primary_candidate
+            }),
+        ];
+        let (defaults, used) = (Limits::default(), self.presence_limits());
+        for (limit, setting, is_equal) in derived {
+            if !is_equal(&self.limits, &defaults) && !is_equal(&self.limits, &used) {
+                return Err(ConfigError::bad_value(
+                    &format!("limits.{limit}"),
+                    "changed",
+                    format!("left at its default; set `{setting}` instead"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
     fn voter_ids(&self) -> Result<BTreeSet<NodeId>, ConfigError> {
         let refuse =
             |given: String, allowed: &str| Err(ConfigError::bad_value("voters", given, allowed));
@@ -464,7 +482,12 @@ mod tests {
     #[test]
     fn each_validation_error_names_its_setting() {
         type Break = fn(&mut Config);
-        let table: [(&str, Break); 23] = [
+        let table: [(&str, Break); 26] = [
+            ("limits.grace", |c| c.limits.grace = Duration::from_secs(5)),
+            ("limits.cluster_size", |c| c.limits.cluster_size = 3),
+            ("limits.home_requires", |c| {
+                c.limits.home_requires = HomeRequires::Majority
+            }),
             ("name", |c| c.name = Some("with space".into())),
             ("name", |c| c.name = Some(String::new())),
             ("cluster", |c| c.cluster.clear()),

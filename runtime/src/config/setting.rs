@@ -729,7 +729,7 @@ fn parse_bytes(value: &Value) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Layers;
+    use crate::config::{Interface, Layers};
 
     fn untyped(text: &str) -> Value {
         Value::Untyped(text.to_owned())
@@ -741,6 +741,62 @@ mod tests {
         variables.sort();
         variables.dedup();
         assert_eq!(variables.len(), SETTINGS.len());
+    }
+
+    /// A value other than the default: as a file has it, and as a variable or a flag has it.
+    fn other_value(setting: &Setting) -> (String, String) {
+        let quoted = |text: &str| (format!("{text:?}"), text.to_owned());
+        let list = |text: &str| (format!("[{text:?}]"), text.to_owned());
+        let bare = |text: String| (text.clone(), text);
+        match setting.field {
+            Field::Text(_) | Field::OptionalText(_) | Field::Path(_) | Field::Secret(_) => {
+                quoted("other")
+            }
+            Field::Keys(_) => list("AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA="),
+            Field::Texts(_) | Field::Secrets(_) => list("other"),
+            Field::KeyMode(_) => quoted("accept"),
+            Field::HomeRequires(_) => quoted("majority"),
+            Field::RespMode(_) => quoted("primary"),
+            Field::Backend(_) => quoted("redis://127.0.0.1:1"),
+            Field::Duration(..) => quoted("777ms"),
+            Field::Bool(field) => bare((!*field(&mut Config::default())).to_string()),
+            Field::U16(_) | Field::Count(..) | Field::Bytes(..) => bare("7".to_owned()),
+        }
+    }
+
+    #[test]
+    fn every_setting_takes_effect_or_stops_the_start_in_every_way_to_give_it() {
+        let defaults = Config::default();
+        for setting in SETTINGS {
+            let key = setting.key;
+            let (toml, text) = other_value(setting);
+            let variable = |text: &str| [(setting.variable().into(), text.into())];
+            let flag = format!("--{}", key.replace(['.', '_'], "-"));
+            let file = Layers::new().text("h.toml", &format!("{key} = {toml}"));
+            let file = file.unwrap();
+            let config = file.config().clone();
+            assert_eq!(discarded_settings(&config, &defaults), [key]);
+            for layers in [
+                Layers::new().environment(variable(&text)),
+                Layers::new().flag(&flag, Some(&text)),
+                file.clone()
+                    .unread_environment(variable(&text), Interface::Rust),
+            ] {
+                assert_eq!(*layers.unwrap().config(), config, "{key}");
+            }
+
+            let unread = Layers::new().unread_environment(variable(&text), Interface::Rust);
+            let is_refused = matches!(unread, Err(ConfigError::UnreadVariables { .. }));
+            assert!(is_refused, "{key} in a variable that is not read");
+            assert!(file.environment(variable("")).is_err(), "{key} erased");
+            let mut replaced = config.clone();
+            replaced.replace(defaults.clone());
+            let is_refused = matches!(
+                replaced.check_nothing_is_discarded(),
+                Err(ConfigError::Discarded { keys }) if keys == [key]
+            );
+            assert!(is_refused || replaced == config, "{key} before `config`");
+        }
     }
 
     #[test]

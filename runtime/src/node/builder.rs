@@ -10,7 +10,7 @@ use headcount_presence::HomeRequires;
 use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, dispatcher, warn};
 
-use crate::config::{Config, RespMode, discarded_settings};
+use crate::config::{Config, RespMode};
 
 /// Configures and starts a node.
 ///
@@ -78,9 +78,17 @@ impl NodeBuilder {
     }
 
     /// Sets the cluster keys. A process needs one of them to connect. The first key encrypts
-    /// outgoing traffic, and any of them can decrypt incoming traffic.
+    /// outgoing traffic, and any of them can decrypt incoming traffic. A node that other machines
+    /// can reach does not start without one.
     pub fn keys(mut self, keys: impl IntoIterator<Item = ClusterKey>) -> Self {
         self.config.keys = keys.into_iter().collect();
+        self
+    }
+
+    /// Sets whether a node that other machines can reach needs a [key](Self::keys), as it does by
+    /// default. Without one, any process that reaches it can read and delete all data.
+    pub fn require_key(mut self, require: bool) -> Self {
+        self.config.require_key = require;
         self
     }
 
@@ -180,23 +188,21 @@ impl NodeBuilder {
         self
     }
 
+    /// Lets the node start although the environment has `HEADCOUNT_*` settings that the program
+    /// does not read. To apply them, use [`Layers::environment`](crate::config::Layers::environment)
+    /// or [`AnyNode::from_env`](crate::AnyNode::from_env).
+    pub fn ignore_environment(mut self) -> Self {
+        self.config.provenance.covers_environment = true;
+        self
+    }
+
     /// Sets the whole configuration, including settings that have no builder method.
     ///
     /// **Call it first.** It replaces all earlier settings, except that the name is kept if
-    /// `config` has none. A warning lists those that are lost.
+    /// `config` has none. If another is lost, the start fails with
+    /// [`ConfigError::Discarded`](crate::config::ConfigError::Discarded).
     pub fn config(mut self, config: Config) -> Self {
-        let name = config.name.clone().or(self.config.name.take());
-        // To keep them would change the key or the cluster of a program that is already deployed,
-        // whose nodes could then not join each other during an upgrade.
-        let discarded = discarded_settings(&self.config, &config);
-        if !discarded.is_empty() {
-            warn_of_lost_settings(&format!(
-                "`NodeBuilder::config` has discarded these earlier settings: {}. Call it before \
-                 the builder's other methods",
-                discarded.join(", ")
-            ));
-        }
-        self.config = Config { name, ..config };
+        self.config.replace(config);
         self
     }
 }

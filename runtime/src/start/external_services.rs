@@ -84,10 +84,6 @@ impl ExternalServices {
         if self.is_exposed {
             self.warn_if_unauthenticated(&node.me());
         }
-        if self.keyring.is_none() && self.config.key_mode != KeyMode::default() {
-            warn!(node = %node.me().node, "`key_mode` has no effect without keys, and traffic is not encrypted; set \
-                `keys` or `keys_file`");
-        }
         if let (Some(file), Some(keyring)) = (&self.config.keys_file, self.keyring) {
             tokio::task::spawn_local(cluster_key_file::watch_file(
                 node.me().node,

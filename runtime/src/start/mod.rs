@@ -41,9 +41,8 @@ use self::joining::{JoinConfig, Joined};
 use self::keepalive::Keepalive;
 use self::main_loop::Runner;
 use self::own_ports::OwnPorts;
-use crate::node::{
-    MembershipCache, Node, NodeBuilder, NodeError, StopReason, warn_of_lost_settings,
-};
+use crate::config::Interface;
+use crate::node::{MembershipCache, Node, NodeBuilder, NodeError, StopReason};
 use crate::persistence::{
     ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
 };
@@ -64,6 +63,7 @@ impl NodeBuilder {
     /// # Errors
     /// [`NodeError`]. After an error, or if the future is dropped, nothing is left running.
     pub async fn start(self) -> Result<Node, NodeError> {
+        self.config.check_nothing_is_lost()?;
         if let Some(simulated) = simulated::start_node(&self.config) {
             return simulated;
         }
@@ -81,15 +81,9 @@ impl NodeBuilder {
         self,
         ports: Arc<OwnPorts>,
     ) -> Result<oneshot::Receiver<Result<Node, NodeError>>, NodeError> {
-        let environment = |name: &str| std::env::var_os(name);
-        if let Some(warning) = self.config.unread_variables_warning(environment) {
-            warn_of_lost_settings(&format!(
-                "{warning}. To use the variables, start it with `AnyNode::from_env`, or with \
-                 settings from `Layers::environment`"
-            ));
-        }
         let config = self.config.with_advertised_ip()?;
         let mut joining = JoinConfig::new(&config)?;
+        config.check_start(&joining.cluster, Interface::Rust)?;
         // A port that the system chooses is no other node's seed.
         joining.cluster.listens_before_start = joining.cluster.listen.port() != 0;
         let files = open_files::raise_limit(NODE_FILES);
@@ -151,6 +145,7 @@ impl NodeBuilder {
         world: World,
         storage: Option<Box<dyn DiskStorage>>,
     ) -> Result<Node, NodeError> {
+        self.config.check_nothing_is_discarded()?;
         let joining = JoinConfig::new(&self.config)?;
         let (started, start) = oneshot::channel();
         tokio::task::spawn_local(run(

@@ -11,7 +11,15 @@ use crate::node::{Node, NodeError};
 pub type StartNode = fn(&Config) -> Result<Node, String>;
 
 /// The settings that say where a node runs, and which its simulated machine therefore replaces.
-const MACHINE_SETTINGS: [&str; 5] = ["name", "listen", "advertise", "seeds", "http"];
+const MACHINE_SETTINGS: [&str; 7] = [
+    "name",
+    "listen",
+    "advertise",
+    "seeds",
+    "http",
+    "require_key",
+    "save_on_leave",
+];
 
 thread_local! {
     static START_NODE: Cell<Option<StartNode>> = const { Cell::new(None) };

@@ -4,6 +4,9 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
 
+/// The cluster key of the nodes on these machines.
+pub(crate) const KEY: &str = "AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA=";
+
 /// A network namespace, which lasts as long as a process that waits for its standard input.
 pub(crate) struct Namespace(Child);
 

@@ -6,6 +6,8 @@ export async function openHeadcountStore({ module, hosts, ports, index, redisPor
     listen: `${hosts.listen}:${ports[index]}`,
     advertise: `${hosts.dial}:${ports[index]}`,
     seeds: ports.map((port) => `${hosts.dial}:${port}`),
+    // The namespace is private, and the traffic of Redis is not encrypted either.
+    requireKey: false,
   };
   const node = await Node.start(redisPort ? { backend: `redis://${hosts.dial}:${redisPort}` } : inCluster);
   await node.ready();

@@ -54,8 +54,7 @@ export interface FastPaths {
 
 export interface Native {
   begin(): number;
-  unreadVariablesWarning(options: string, variables: Record<string, string>): string | null;
-  start(options: string, wake: () => void, call: number, variables: Record<string, string>): number;
+  start(options: string, wake: () => void, call: number, variables: Record<string, string>, fromEnv?: boolean): number;
   take(node: number): NativeValue[];
   ready(node: number, call: number): void;
   members(node: number): string;

@@ -1,6 +1,7 @@
 // The adapter's options, and guidance for those of socket.io-redis.
 import { createError } from "../errors.js";
 import type { NodeSource } from "../node.js";
+import { readOptions } from "../option-values.js";
 import { applicationOf } from "./protocol/names.js";
 import { warn } from "./warnings.js";
 
@@ -101,13 +102,14 @@ export function parseArguments(
       "BADOPTION",
       `createAdapter takes a node or its options, not a Redis client or URL: ${USE_SEEDS}`,
     );
-  const isNodeOptions = typeof given === "object" && given !== null && !(given.leave ?? given.then);
-  const first = isNodeOptions ? Object.entries(given) : [];
+  const isNodeOptions = !(given?.leave ?? given?.then);
+  const first = isNodeOptions ? Object.entries(readOptions("createAdapter", source)) : [];
   // A mistyped `keys` must not leave the node unencrypted.
   if (first.some(([name, value]) => name === "key" && CLUSTER_KEY.test(String(value))))
     throw createError("BADOPTION", "the option `key` names an application; pass a cluster key as `keys: [key]`");
   const isForAdapter = ([name]: [string, unknown]): boolean => OWN_OPTIONS.has(name) || REPLACEMENTS.has(name);
-  const entries = [...first.filter(isForAdapter), ...Object.entries(options ?? {})].filter(
+  const second = Object.entries(readOptions("createAdapter", options ?? {}));
+  const entries = [...first.filter(isForAdapter), ...second].filter(
     ([, value]) => value !== undefined && value !== null,
   );
   for (const [name] of entries) {
@@ -123,10 +125,14 @@ export function parseArguments(
     closeDelay = 1_000,
     redisEmitters,
   } = Object.fromEntries(entries) as AdapterOptions;
-  if (!(Number.isFinite(closeDelay) && closeDelay >= 0 && closeDelay <= MAX_DELAY_MS))
-    throw createError("BADOPTION", `closeDelay must be a number of milliseconds, not ${String(closeDelay)}`);
-  if (typeof (redisEmitters ?? false) !== "boolean")
-    throw createError("BADOPTION", `redisEmitters must be true or false, not a ${typeof redisEmitters}`);
+  for (const [name, value] of Object.entries({ closeDelay, requestsTimeout }))
+    if (!(Number.isFinite(value) && value >= 0 && value <= MAX_DELAY_MS))
+      throw createError("BADOPTION", `${name} must be a number of milliseconds, not ${String(value)}`);
+  for (const [name, value] of Object.entries({ redisEmitters, toMembersOnly }))
+    if (typeof (value ?? false) !== "boolean")
+      throw createError("BADOPTION", `${name} must be true or false, not a ${typeof value}`);
+  if (!["string", "number", "undefined"].includes(typeof key))
+    throw createError("BADOPTION", "key must be a string, the name of the application");
   return {
     source: isNodeOptions ? Object.fromEntries(first.filter((entry) => !isForAdapter(entry))) : source,
     // The Redis adapter also takes a timeout of zero to mean the default.

@@ -39,16 +39,19 @@ test("with fromEnv, the variables override the options", async (context) => {
   (await startNode({ ...joining, keys: [KEY] }, [node])).kill();
 });
 
-test("without fromEnv, a node keeps its cluster and warns of the variables that it ignores", async (context) => {
-  const { node, warnings } = await startWith(context, PRODUCTION, {});
-  assert.equal(warnings.length, 1);
-  assert.match(warnings[0], /ignores HEADCOUNT_CLUSTER, HEADCOUNT_KEYS: .* has no key. Pass `fromEnv: true`/);
-  assert.ok(!warnings[0].includes(KEY));
-  (await startNode({ requireJoin: true }, [node])).kill();
+test("without fromEnv, a variable that would change an option stops the start", async (context) => {
+  const message = /would ignore HEADCOUNT_CLUSTER, HEADCOUNT_KEYS. Pass `fromEnv: true`/;
+  await assert.rejects(startWith(context, PRODUCTION, {}), { code: "BADOPTION", message });
 
-  for (const options of [{ fromEnv: false }, { cluster: "production", keys: [KEY] }])
-    assert.deepEqual((await startWith(context, PRODUCTION, options)).warnings, []);
-  assert.deepEqual((await startWith(context, { HEADCOUNT_OF_THE_GAME: "7" }, {})).warnings, []);
+  const { node } = await startWith(context, PRODUCTION, { fromEnv: false });
+  (await startNode({ requireJoin: true }, [node])).kill();
+  await startWith(context, PRODUCTION, { cluster: "production", keys: [KEY] });
+  await startWith(context, { HEADCOUNT_OF_THE_GAME: "7", HEADCOUNT_REDIS_PORT: "tcp://10.0.0.1:6379" }, {});
+});
+
+test("an empty variable does not erase an option", async (context) => {
+  const starting = startWith(context, { HEADCOUNT_SEEDS: "" }, { fromEnv: true, seeds: ["127.0.0.1:1"] });
+  await assert.rejects(starting, { code: "BADOPTION", message: /^HEADCOUNT_SEEDS: option `seeds` is empty/ });
 });
 
 test("an invalid variable is named", async (context) => {

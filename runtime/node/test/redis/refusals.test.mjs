@@ -55,7 +55,7 @@ describe("a node on Redis", { skip }, () => {
     process.env.HEADCOUNT_BACKEND = backend;
     context.after(() => delete process.env.HEADCOUNT_BACKEND);
     const [ignoring, reading] = [
-      await startNode(),
+      await startNode({ fromEnv: false }),
       await Node.start({ name: "b", redis: PATIENT_REDIS, fromEnv: true }),
     ];
     context.after(() => [ignoring.kill(), reading.kill()]);

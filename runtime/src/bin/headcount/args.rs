@@ -117,6 +117,11 @@ pub(crate) struct NodeArgs {
     /// with Lua and transactions [default: local]
     #[arg(long, value_name = "local|primary")]
     pub(crate) resp_mode: Option<String>,
+    /// Whether a node on a network address needs a cluster key in `HEADCOUNT_KEYS` or the
+    /// configuration file. Without one, anyone who reaches it can read and delete all data
+    /// [default: true]
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) require_key: Option<String>,
     /// Exit if no seed is reached, instead of continuing alone
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) require_join: Option<String>,
@@ -350,6 +355,22 @@ pub(crate) struct ToolFlags {
     pub(crate) cluster: ClusterFlags,
 }
 
+// The options of a command that connects to a node without joining its cluster.
+#[derive(Debug, Args)]
+pub(crate) struct ClientFlags {
+    /// The cluster's name, instead of that in `HEADCOUNT_CLUSTER` or the file [default: headcount]
+    #[arg(long)]
+    pub(crate) cluster: Option<String>,
+    /// A node's configuration file, from which the cluster's name and key are taken
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HEADCOUNT_CONFIG",
+        hide_env_values = true
+    )]
+    pub(crate) config: Option<PathBuf>,
+}
+
 const KEYGEN_NOTES: &str = "Give the key to all nodes as `keys` in the configuration file, as \
                             HEADCOUNT_KEYS, or as a line of the file that `keys_file` names. To \
                             add or rotate a key in a running cluster without downtime, see \
@@ -373,14 +394,8 @@ pub(crate) struct EmitArgs {
         value_name = "HOST:PORT,.."
     )]
     pub(crate) connect: Vec<String>,
-    /// The cluster's name
-    #[arg(
-        long,
-        env = "HEADCOUNT_CLUSTER",
-        hide_env_values = true,
-        default_value = "headcount"
-    )]
-    pub(crate) cluster: String,
+    #[command(flatten)]
+    pub(crate) client: ClientFlags,
     /// The application of the sockets, which is the option `key` of their Socket.IO adapter
     #[arg(long, default_value = "socket.io")]
     pub(crate) application: String,
@@ -416,17 +431,8 @@ pub(crate) struct AskArgs {
     /// The node to connect to; with a comma-separated list, the first that responds is used
     #[arg(value_name = "HOST:PORT,..")]
     pub(crate) nodes: String,
-    /// The cluster's name
-    #[arg(
-        long,
-        env = "HEADCOUNT_CLUSTER",
-        hide_env_values = true,
-        default_value = "headcount"
-    )]
-    pub(crate) cluster: String,
-    /// A node's configuration file, from which the cluster's name and key are taken instead
-    #[arg(long, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) client: ClientFlags,
     /// The command, as typed at the console. Put options before the node: everything after it is
     /// part of the command
     #[arg(
@@ -520,6 +526,14 @@ mod tests {
             ("headcount nod", ErrorKind::InvalidSubcommand),
             ("headcount node --nmae a", ErrorKind::UnknownArgument),
             ("headcount node --name", ErrorKind::InvalidValue),
+            (
+                "headcount node --seeds a:1 --seeds b:1",
+                ErrorKind::ArgumentConflict,
+            ),
+            (
+                "headcount backup a --config b --config c",
+                ErrorKind::ArgumentConflict,
+            ),
             (
                 "headcount emit --event a",
                 ErrorKind::MissingRequiredArgument,

@@ -6,14 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount::RemoteConsole;
-use headcount::config::Layers;
 use headcount::console::request::ConsoleRequest;
 use headcount::console::{reply, tokenizer};
 
-use crate::args::{AskArgs, ClusterFlags};
+use crate::args::AskArgs;
 use crate::console::{Input, Line, Output};
-use crate::emit::cluster_key;
-use crate::node::{CliError, EXIT_INTERRUPTED, client_layers, failure};
+use crate::node::{CliError, EXIT_INTERRUPTED, credentials, failure};
 use crate::signals::Signals;
 
 /// The timeout for flushing the last reply.
@@ -25,19 +23,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 /// If the node does not reply.
 pub(crate) async fn run(args: AskArgs) -> Result<ExitCode, CliError> {
-    let (cluster, key) = if args.config.is_some() {
-        let flags = ClusterFlags {
-            config: args.config,
-            ..ClusterFlags::default()
-        };
-        let config = client_layers(&flags)
-            .and_then(Layers::finish)
-            .map_err(failure)?;
-        let keys = config.keys_in_use().map_err(failure)?;
-        (config.cluster, keys.into_iter().next())
-    } else {
-        (args.cluster, cluster_key().map_err(failure)?)
-    };
+    let (cluster, key) = credentials(args.client).map_err(failure)?;
     let console = RemoteConsole::connect(
         &cluster,
         key,

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use headcount::RemoteConsole;
-use headcount::config::Layers;
+use headcount::config::{Interface, Layers};
 use headcount::doctor::check_config;
 
 use crate::args::{ClusterFlags, DoctorArgs};
@@ -16,11 +16,10 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<ExitCode, CliError> {
         cluster: args.cluster,
         ..ClusterFlags::default()
     };
-    let layers = match args.nodes {
-        Some(_) => client_layers(&flags),
-        None => layers(&flags),
+    let config = match args.nodes {
+        Some(_) => client_layers(&flags).and_then(Layers::finish),
+        None => layers(&flags).and_then(|it| it.finish_for_start(Interface::Cli)),
     };
-    let config = layers.and_then(Layers::finish);
     let diagnosis = match (args.nodes, &flags.config) {
         (None, Some(file)) => check_config(
             format!("checked {}, not the running cluster", file.display()),

@@ -5,10 +5,10 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use headcount::Emitter;
-use headcount::config::{ClusterKey, ConfigError, Layers};
 use serde::de::IgnoredAny;
 
 use crate::args::EmitArgs;
+use crate::node::credentials;
 
 /// Sends the packet.
 ///
@@ -16,9 +16,10 @@ use crate::args::EmitArgs;
 /// A description of the failure.
 pub(crate) async fn run(args: EmitArgs) -> Result<ExitCode, Box<dyn Display>> {
     let packet = build_packet(args.event.as_deref(), args.data).map_err(boxed)?;
-    let connected = match cluster_key().map_err(boxed)? {
-        Some(key) => Emitter::connect_with_key(&args.cluster, key, args.connect).await,
-        None => Emitter::connect_to(&args.cluster, args.connect).await,
+    let (cluster, key) = credentials(args.client).map_err(boxed)?;
+    let connected = match key {
+        Some(key) => Emitter::connect_with_key(&cluster, key, args.connect).await,
+        None => Emitter::connect_to(&cluster, args.connect).await,
     };
     let emitter = connected.map_err(boxed)?.application(args.application);
     let node = emitter.node().unwrap_or_default();
@@ -40,18 +41,6 @@ pub(crate) async fn run(args: EmitArgs) -> Result<ExitCode, Box<dyn Display>> {
     // The packet has been sent, so a closed standard output is not an error.
     let _ = writeln!(std::io::stdout(), "{report}");
     Ok(ExitCode::SUCCESS)
-}
-
-/// The cluster key to encrypt with, read from the same variables as a node's.
-pub(crate) fn cluster_key() -> Result<Option<ClusterKey>, ConfigError> {
-    let names = ["HEADCOUNT_KEYS", "HEADCOUNT_KEYS_FILE"];
-    let variables = std::env::vars_os().filter(|(name, _)| names.iter().any(|known| name == known));
-    Ok(Layers::new()
-        .environment(variables)?
-        .finish()?
-        .keys_in_use()?
-        .into_iter()
-        .next())
 }
 
 /// Builds the packet: the data unchanged, or a JSON array of the event name and its data.

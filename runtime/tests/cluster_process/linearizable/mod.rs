@@ -18,7 +18,7 @@ use runtime_harness::linearizability::client::{self, Record};
 use rustix::process::Signal;
 use tokio_util::sync::CancellationToken;
 
-use crate::namespaces::{Namespace, ip, machines};
+use crate::namespaces::{KEY, Namespace, ip, machines};
 use crate::process::{Node, Plan};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -81,7 +81,7 @@ impl Cluster<'_> {
             command.args(["--seeds", &seeds.join(","), "--voters", &NAMES.join(",")]);
             command.args(["--home-requires", "majority", "--resp-mode", "primary"]);
             command.args(["--resp-listen", "127.0.0.1:6379", "--data-dir"]);
-            command.arg(self.data.path());
+            command.arg(self.data.path()).env("HEADCOUNT_KEYS", KEY);
             self.nodes[index] = Some(Node::spawn(Plan::new(NAMES[index]), command));
         }
         for index in stopped {

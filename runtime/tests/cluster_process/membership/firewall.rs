@@ -4,7 +4,7 @@
 use rustix::process::Signal;
 
 use crate::membership::faults::CRASH_DETECTED;
-use crate::namespaces::{Namespace, ip, machines};
+use crate::namespaces::{KEY, Namespace, ip, machines};
 use crate::process::{Node, Plan, state_of};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -33,6 +33,7 @@ impl Network {
             let mut command = hosts[index].command(env!("CARGO_BIN_EXE_headcount"));
             command.args(["node", "--name", NAMES[index], "--listen", &seeds[index]]);
             command.args(["--seeds", &seeds.join(",")]);
+            command.env("HEADCOUNT_KEYS", KEY);
             Node::spawn(Plan::new(NAMES[index]), command)
         });
         for (node, name) in nodes.iter_mut().zip(NAMES) {

@@ -151,7 +151,72 @@ fn key_files_accept_windows_encodings_and_warn_if_world_readable() {
             mode == 0o644
         );
     }
-    with_config(Plan::new("a"), "key_mode = 'send'", &directory)
-        .start()
-        .logs("`key_mode` has no effect without keys");
+}
+
+#[test]
+fn key_mode_without_a_key_stops_the_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = with_config(Plan::new("a"), "key_mode = 'send'", &directory).spawn();
+    assert_eq!(node.exit().code(), Some(1));
+    node.logs("setting `key_mode` is set alone");
+}
+
+#[test]
+fn a_node_that_advertises_a_network_address_needs_a_key_unless_that_is_turned_off() {
+    let exposed = || Plan::new("a").flags(&["--advertise", "192.0.2.1"]);
+    let mut refused = exposed().spawn();
+    assert_eq!(refused.exit().code(), Some(1));
+    refused.logs("Generate one with `headcount keygen`");
+    refused.logs("pass --require-key=false");
+    let open = exposed().flags(&["--require-key=false"]).spawn();
+    open.logs("this node has no key");
+}
+
+#[test]
+fn ask_and_emit_take_the_key_from_the_file_of_the_environment_and_the_name_from_their_flag() {
+    let directory = tempfile::tempdir().unwrap();
+    let settings = format!("cluster = 'replaced'\nkeys = [{:?}]", keygen());
+    let node = with_config(Plan::new("a"), &settings, &directory).start();
+    let lines: [&[&str]; 2] = [
+        &["ask", "--cluster", "test", node.address(), "PING"],
+        &[
+            "emit",
+            "--cluster",
+            "test",
+            "--connect",
+            node.address(),
+            "1",
+        ],
+    ];
+    for line in lines {
+        let mut command = program();
+        command.env("HEADCOUNT_CONFIG", directory.path().join("a.toml"));
+        let output = command.args(line).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+}
+
+#[test]
+fn a_tool_on_a_network_address_needs_a_key_only_if_its_cluster_has_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let keys = format!("keys = [{:?}]", keygen());
+    for (settings, is_admitted) in [("", true), (keys.as_str(), false)] {
+        let node = with_config(Plan::new("a"), settings, &directory).start();
+        let mut backup = crate::process::patient_program();
+        backup.args([
+            "backup",
+            "-",
+            "--cluster",
+            "test",
+            "--seeds",
+            node.address(),
+        ]);
+        backup.args(["--listen", "0.0.0.0:0", "--advertise", "127.0.0.1"]);
+        // A tool serves no HTTP, so a node's token is no mistake.
+        backup.env("HEADCOUNT_HTTP_TOKEN", "0123456789abcdef");
+        let output = backup.output().unwrap();
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.success(), is_admitted, "{log}");
+        assert!(!log.contains("Generate one"), "{log}");
+    }
 }

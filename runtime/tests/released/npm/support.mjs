@@ -22,7 +22,7 @@ export async function until(holds) {
 
 /** Starts a node that ends with the test. */
 export async function start(t, options) {
-  const node = await Node.start({ ...NODE_OPTIONS, ...options });
+  const node = await Node.start({ ...NODE_OPTIONS, fromEnv: false, ...options });
   t.after(() => node.kill());
   await node.ready();
   return node;

@@ -1,4 +1,5 @@
 // Colyseus matchmaker driver: the room listings of all processes.
+import { createError } from "../../errors.js";
 import { fastPaths } from "../../native/index.js";
 import type { Node } from "../../node.js";
 import type { Presence } from "../../data/presence.js";
@@ -98,6 +99,8 @@ export class HeadcountDriver {
   durableRooms?: DurableRooms;
 
   constructor(presence: NodeProvider) {
+    if (!("node" in Object(presence)))
+      throw createError("BADOPTION", "HeadcountDriver takes a HeadcountPresence; pass the node or its options to that");
     this.#provider = presence;
   }
 

@@ -4,6 +4,7 @@ import https from "node:https";
 import net from "node:net";
 
 import { createError } from "../../errors.js";
+import { readOptions } from "../../option-values.js";
 import { HeadcountDriver } from "../driver/index.js";
 import { ForwardingListener, parseListenAddress } from "./listener.js";
 import { type Upgrade, isReconnection, parseRoomId } from "./protocol.js";
@@ -196,7 +197,7 @@ function checkOptions(options: ForwardingOptions): typeof DEFAULTS & { listen: s
     maxWaiting = DEFAULTS.maxWaiting,
     drainTimeout = DEFAULTS.drainTimeout,
     ...others
-  } = options;
+  } = readOptions("forwardWebSockets", options);
   const [unknown] = Object.keys(others);
   if (unknown !== undefined)
     throw createError(

@@ -3,8 +3,10 @@
 import { createRequire } from "node:module";
 
 import { type Node, type NodeSource, resolveNode } from "../../node.js";
+import { readOptions, toPlain } from "../../option-values.js";
+import { toToml } from "../../options.js";
 
-/** The running nodes that presences have started, by the JSON text of their options. */
+/** The running nodes that presences have started, by the text of their options. */
 const running = new Map<string, Promise<Node>>();
 
 /** Like `resolveNode`, but in Colyseus' development mode it returns a running node that has the same options. */
@@ -24,7 +26,9 @@ export function resolveReloadedNode(source: NodeSource): ReturnType<typeof resol
 /** Returns nothing for an existing node, or for invalid options, which `Node.start` reports. */
 function optionsKey(source: NodeSource): string | undefined {
   try {
-    return "leave" in source || "then" in source ? undefined : JSON.stringify(source);
+    return "leave" in source || "then" in source
+      ? undefined
+      : toToml(toPlain(readOptions("HeadcountPresence", source)));
   } catch {
     return undefined;
   }

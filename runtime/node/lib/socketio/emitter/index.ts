@@ -1,6 +1,7 @@
 // Socket.IO emitter: sends to the sockets of all servers from a process that is not a server.
 import { type HeadcountError, createError } from "../../errors.js";
 import type { Room, SocketInfo } from "../../game/rooms.js";
+import { readOptions, toPlain } from "../../option-values.js";
 import { encode, encodeForClients, toBuffer } from "../protocol/codec.js";
 import { EmitterConnection } from "./connection.js";
 import { checkEvent, checkServerEvent } from "../protocol/events.js";
@@ -104,8 +105,15 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
   static async connect<Events extends object = AnyEvents, ServerEvents extends object = AnyEvents>(
     options: EmitterOptions,
   ): Promise<Emitter<Events, ServerEvents>> {
-    const { nodes, cluster = "headcount", key, application } = (options as EmitterOptions | undefined) ?? { nodes: [] };
-    const addresses = [(nodes as EmitterOptions["nodes"] | undefined) ?? []].flat();
+    const given = toPlain(readOptions("Emitter.connect", (options as EmitterOptions | undefined) ?? {}));
+    const { nodes = [], cluster = "headcount", key, application, ...others } = given as Partial<EmitterOptions>;
+    const [unknown] = Object.keys(others);
+    if (unknown !== undefined)
+      throw createError(
+        "BADOPTION",
+        `an emitter has no option \`${unknown}\`; its options are nodes, cluster, key and application`,
+      );
+    const addresses = [nodes].flat();
     if (addresses.length === 0)
       throw createError("BADOPTION", 'an emitter requires the option `nodes`, such as { nodes: ["127.0.0.1:7946"] }');
     if (typeof key === "string" && key.length < MIN_KEY_LENGTH)

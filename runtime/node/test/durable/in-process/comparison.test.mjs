@@ -1,6 +1,6 @@
 // A property test: a random card game ends the same in a plain room, and in a durable one with moves and lost connections.
 //
-// HEADCOUNT_SEEDS=FIRST..END selects the cases.
+// HEADCOUNT_CASES=FIRST..END selects the cases.
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 
@@ -12,7 +12,7 @@ import { until } from "../../harness/processes.mjs";
 import { define, drop, join, keepAway, schemaClass, server, settle, warnings } from "./local.mjs";
 import { randomFor } from "../../harness/random.mjs";
 
-const [FIRST_SEED, END_SEED] = (process.env.HEADCOUNT_SEEDS ?? (process.env.HEADCOUNT_LONG ? "0..200" : "0..6"))
+const [FIRST_SEED, END_SEED] = (process.env.HEADCOUNT_CASES ?? (process.env.HEADCOUNT_LONG ? "0..200" : "0..6"))
   .split("..")
   .map(Number);
 const TURNS = 30;

@@ -1,6 +1,6 @@
 // A property test: whatever the schema and its changes, a client has the server's state or has been told to rejoin.
 //
-// HEADCOUNT_SEEDS=FIRST..END selects the cases.
+// HEADCOUNT_CASES=FIRST..END selects the cases.
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
@@ -27,7 +27,7 @@ import {
 } from "./local.mjs";
 import { randomFor } from "../../harness/random.mjs";
 
-const [FIRST_SEED, END_SEED] = (process.env.HEADCOUNT_SEEDS ?? (process.env.HEADCOUNT_LONG ? "0..400" : "0..8"))
+const [FIRST_SEED, END_SEED] = (process.env.HEADCOUNT_CASES ?? (process.env.HEADCOUNT_LONG ? "0..400" : "0..8"))
   .split("..")
   .map(Number);
 const STEPS = 8;

@@ -9,7 +9,7 @@ use std::fmt::Display;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use headcount::config::{Config, ConfigError, Layers};
+use headcount::config::{ClusterKey, Config, ConfigError, Interface, Layers};
 use headcount::{NodeBuilder, NodeError};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -17,7 +17,7 @@ use tracing::{info, warn};
 pub(crate) use cli_node::CliNode;
 use cli_node::ClusterNode;
 
-use crate::args::{ClusterFlags, NodeArgs};
+use crate::args::{ClientFlags, ClusterFlags, NodeArgs};
 use crate::console::{Console, ConsoleExit, Input, Output};
 use crate::signals::{ReloadSignal, Signals};
 
@@ -192,13 +192,14 @@ fn load_config(args: &NodeArgs) -> Result<Config, ConfigError> {
         .flag("--http", args.http.as_deref())?
         .flag("--resp-listen", args.resp_listen.as_deref())?
         .flag("--resp-mode", args.resp_mode.as_deref())?
+        .flag("--require-key", args.require_key.as_deref())?
         .flag("--require-join", args.require_join.as_deref())?
         .flag("--save-on-leave", args.save_on_leave.as_deref())?
         .flag("--cluster-size", args.cluster_size.as_deref())?
         .flag("--zone", args.zone.as_deref())?
         .flag("--data-dir", args.data_dir.as_deref())?
         .flag("--backend", args.backend.as_deref())?
-        .finish()
+        .finish_for_start(Interface::Cli)
 }
 
 /// Layers the file, the environment and the common cluster flags, in increasing order of
@@ -208,8 +209,10 @@ pub(crate) fn layers(flags: &ClusterFlags) -> Result<Layers, ConfigError> {
     if let Some(file) = &flags.config {
         layers = layers.file(file)?;
     }
+    // It is the default of --config, so its file has been applied or replaced.
+    let variables = std::env::vars_os().filter(|(name, _)| name != "HEADCOUNT_CONFIG");
     layers
-        .environment(std::env::vars_os())?
+        .environment(variables)?
         .flag("--advertise", flags.advertise.as_deref())?
         .flag("--seeds", flags.seeds.as_deref())?
         .flag("--cluster", flags.cluster.as_deref())?
@@ -223,6 +226,25 @@ pub(crate) fn layers(flags: &ClusterFlags) -> Result<Layers, ConfigError> {
 pub(crate) fn client_layers(flags: &ClusterFlags) -> Result<Layers, ConfigError> {
     let advertise = flags.advertise.as_deref().unwrap_or("127.0.0.1");
     layers(flags)?.flag("--advertise", Some(advertise))
+}
+
+/// The cluster's name, and the key to encrypt with, for a command that only connects to a node.
+pub(crate) fn credentials(flags: ClientFlags) -> Result<(String, Option<ClusterKey>), ConfigError> {
+    let layers = if flags.config.is_some() {
+        client_layers(&ClusterFlags {
+            config: flags.config,
+            ..ClusterFlags::default()
+        })
+    } else {
+        let names = ["HEADCOUNT_CLUSTER", "HEADCOUNT_KEYS", "HEADCOUNT_KEYS_FILE"];
+        let variables = std::env::vars_os().filter(|(name, _)| names.iter().any(|it| name == it));
+        Layers::new().environment(variables)
+    };
+    let config = layers?
+        .flag("--cluster", flags.cluster.as_deref())?
+        .finish()?;
+    let key = config.keys_in_use()?.into_iter().next();
+    Ok((config.cluster, key))
 }
 
 /// Prints the `ready` line and runs the console until it ends. Data commands wait until the node is

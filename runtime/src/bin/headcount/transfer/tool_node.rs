@@ -50,7 +50,10 @@ pub(crate) fn load_config(access: Access, flags: &ToolFlags) -> Result<Config, C
         config.advertise.clone_from(&flags.cluster.advertise);
     }
     (config.data_dir, config.http, config.resp) = (None, None, RespConfig::default());
+    config.http_token = None;
     config.require_join = true;
+    // The cluster decides: without a key, a tool can join only nodes that admit any process.
+    config.require_key = false;
     Ok(config)
 }
 
