@@ -19,7 +19,8 @@ use parking_lot::Mutex;
 /// A call that is no longer polled delays no other call. It keeps only its own result, such as a seat
 /// or a popped element; a lock that it does not claim within 500 ms is passed on. A dropped call
 /// leaves the queue of its lock or pool, but a login may already have ended the account's earlier
-/// session. In a cluster, a roster's `track` and a channel's `publish` finish at their first poll.
+/// session. On a cluster node that is ready, a roster's `track` and a channel's `publish` finish at their
+/// first poll.
 /// Methods that are not `async`, such as a guard's `set_meta`, never wait and need no call.
 ///
 /// All handles, receivers and calls are `Send` and `Sync`, except an actor's `Here`.

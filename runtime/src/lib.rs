@@ -118,6 +118,8 @@ pub use node::LastWarnings;
 pub use rooms::HeadcountAdapter;
 
 #[doc(hidden)] // for the npm package
+pub use headcount_presence::api::handle::Access;
+#[doc(hidden)] // for the npm package
 pub use headcount_presence::api::track::Ending as SessionEnding;
 #[cfg(feature = "redis")]
 #[doc(hidden)] // for the npm package

@@ -38,7 +38,7 @@ impl ActorHandle {
         self.lifecycle.send(Drain).await.unwrap_or(true)
     }
 
-    /// Rejects all commands, and ends subscriptions and watches.
+    /// Rejects all commands, also those that wait for readiness, and ends subscriptions and watches.
     pub async fn close(&self) {
         if self.lifecycle.send(Close).await.is_err() {
             self.close_now();
@@ -48,6 +48,7 @@ impl ActorHandle {
     /// The same without the actor, which must not answer another frame once its node is killed.
     pub fn close_now(&self) {
         drop(self.shared.write(|state, _| state.close()));
+        self.shared.release_calls();
     }
 
     /// Ends the rule by which sorted sets stored by release 0.1.3 are read. The node must be ready.
@@ -108,6 +109,7 @@ impl Handler<Close> for PresenceActor {
     fn handle(&mut self, _: Close, _: &mut Context<Self>) {
         // Ending the subscriptions takes long, so they are dropped after the lock is released.
         drop(self.driver.drive(|core| core.close()));
+        self.shared().release_calls();
     }
 }
 

@@ -31,6 +31,10 @@ use crate::types::values::Values;
 /// the node's lock, reads or writes the local replica, and returns. Writes are replicated in the
 /// background. Clones are cheap.
 ///
+/// Until the node is ready, reads and writes of data and presence queries fail with
+/// [`NotReady`](crate::TryAgain::NotReady), so call `block_on(node.ready())` before the loop. Messages,
+/// `track` and watches work at once, and a watch reports the cluster's data as it arrives.
+///
 /// Reading or deleting a whole key takes time in proportion to its size.
 ///
 /// ```
@@ -52,14 +56,18 @@ use crate::types::values::Values;
 /// LocalPresence::new().immediate().set_nx("seat:7", "alice");
 /// ```
 #[derive(Debug, Clone)]
-pub struct ImmediatePresence(ClusterPresence);
+pub struct ImmediatePresence {
+    presence: ClusterPresence,
+    /// The same handle, whose calls do not wait until the node is ready.
+    local: ClusterPresence,
+}
 
-/// Defines a method for each of these commands of a trait.
+/// Defines a method for each of these commands of a trait, which the second identifier executes.
 macro_rules! local_commands {
-    ($api:ident: $($name:ident($($arg:ident: $type:ty),*) -> $reply:ty;)*) => {$(
+    ($api:ident, $execute:ident: $($name:ident($($arg:ident: $type:ty),*) -> $reply:ty;)*) => {$(
         #[doc = concat!("Executes [`", stringify!($api), "::", stringify!($name), "`].")]
         pub fn $name(&self, $($arg: $type),*) -> Result<$reply> {
-            self.execute($api::$name(&self.0, $($arg),*))
+            self.$execute($api::$name(&self.local, $($arg),*))
         }
     )*};
 }
@@ -71,24 +79,29 @@ impl ImmediatePresence {
     pub fn new(handle: ClusterPresence) -> Self {
         handle.shared().write_topics(State::shorten_slices);
         handle.shared().loop_priority.add_loop();
-        Self(handle)
+        Self::wrap(handle)
+    }
+
+    fn wrap(presence: ClusterPresence) -> Self {
+        let local = presence.before_ready();
+        Self { presence, local }
     }
 
     /// Returns the asynchronous handle with the same owner, for calls that wait.
     pub fn presence(&self) -> &ClusterPresence {
-        &self.0
+        &self.presence
     }
 
     /// Returns a handle whose entries are removed with this node. See [`Presence::owned`].
     #[must_use]
     pub fn owned(&self) -> Self {
-        Self(self.0.owned())
+        Self::wrap(self.presence.owned())
     }
 
     /// Returns a handle whose entries are removed with its last clone. See [`Presence::session`].
     #[must_use]
     pub fn session(&self) -> Self {
-        Self(self.0.session())
+        Self::wrap(self.presence.session())
     }
 
     /// Subscribes to a topic. Unlike [`Presence::subscribe`], it returns before the other nodes
@@ -106,7 +119,7 @@ impl ImmediatePresence {
     }
 
     fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
-        let subscribe = || (self.0).begin_subscription(kind, name, Reader::Application, None);
+        let subscribe = || (self.local).begin_subscription(kind, name, Reader::Application, None);
         let (subscription, _) = self.with_priority(subscribe)?;
         Ok(subscription)
     }
@@ -116,14 +129,22 @@ impl ImmediatePresence {
         let topic = topic.arg_bytes();
         let message = message.arg_bytes();
         if message.len() >= MIN_SHARED_BYTES {
-            return self.execute(self.0.publish(&*topic, &*message));
+            return self.execute(self.presence.publish(&*topic, &*message));
+        }
+        if let Some(held) = self.presence.hold_message(&topic, &message) {
+            return held;
         }
         // The node's thread sends it, so that a tick makes no system call for each message.
         self.with_priority(|| {
-            self.0
+            self.local
                 .shared()
                 .write_topics(|state| state.publish(&topic, &message))
         })
+    }
+
+    fn execute_if_ready<T>(&self, command: impl Future<Output = Result<T>>) -> Result<T> {
+        self.local.shared().check_ready()?;
+        self.execute(command)
     }
 
     fn execute<T>(&self, command: impl Future<Output = T>) -> T {
@@ -137,11 +158,14 @@ impl ImmediatePresence {
     }
 
     fn with_priority<T>(&self, call: impl FnOnce() -> T) -> T {
-        self.0.shared().loop_priority.call(call)
+        self.local.shared().loop_priority.call(call)
     }
 
-    local_commands! { Presence:
+    local_commands! { Presence, execute:
         unsubscribe(topic: impl Arg) -> usize;
+    }
+
+    local_commands! { Presence, execute_if_ready:
         channels(pattern: Option<&str>) -> Vec<Bytes>;
         exists(keys: impl Args) -> usize;
         del(keys: impl Args) -> usize;
@@ -176,21 +200,24 @@ impl ImmediatePresence {
         lrange(key: impl Arg, start: i64, stop: i64) -> Vec<Bytes>;
     }
 
-    local_commands! { Watching:
+    local_commands! { Watching, execute:
         watch(key: impl Arg) -> Watch;
         watch_prefix(prefix: impl Arg) -> Watch;
     }
 
-    local_commands! { Tracking:
+    local_commands! { Tracking, execute:
         track(topic: impl Arg, key: impl Arg, meta: impl Arg) -> Tracked;
+        watch_presences(topic: impl Arg) -> PresenceDiffs;
+        watch_presence_counts(prefix: impl Arg) -> CountUpdates;
+    }
+
+    local_commands! { Tracking, execute_if_ready:
         presences(topic: impl Arg) -> Presences;
         shared_presences(topic: impl Arg) -> Arc<Presences>;
-        watch_presences(topic: impl Arg) -> PresenceDiffs;
         presence_count(topic: impl Arg) -> PresenceCount;
         presences_of(topic: impl Arg, key: impl Arg) -> Vec<Present>;
         presence_page(topic: impl Arg, after: Option<&[u8]>, size: usize) -> PresencePage;
         topics_of(key: impl Arg) -> Vec<Bytes>;
         presence_counts(prefix: impl Arg) -> Vec<PresenceCount>;
-        watch_presence_counts(prefix: impl Arg) -> CountUpdates;
     }
 }

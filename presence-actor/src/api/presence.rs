@@ -43,6 +43,16 @@ use crate::types::values::Values;
 /// # }
 /// ```
 ///
+/// # Before the node is ready
+/// A node that is not ready lacks the cluster's data, so every command on data waits. The waiting
+/// commands start in the order of their first polls, and before any later call. One that has waited for
+/// `home_wait` fails with [`NotReady`](crate::TryAgain::NotReady), which says what the node is waiting for.
+/// It has had no effect then, nor if its future is dropped while it waits. A blocking pop's timeout
+/// begins after that wait.
+///
+/// [`subscribe`](Self::subscribe) and [`publish`](Self::publish) do not wait. A message is only
+/// delivered after the writes that were waiting when it was published.
+///
 /// # Dropping a future
 /// A future may be dropped at any time, as `tokio::select!` and `tokio::time::timeout` do. A
 /// command starts when its future is first polled. Dropping the future after that has the following

@@ -157,9 +157,9 @@ pub enum Error {
         /// The confirmations that were needed.
         wanted: usize,
     },
-    /// The key's home node cannot execute the command now. It can be retried, and had no effect,
-    /// except that a pop may have removed an element. This node then puts the element back, which can
-    /// be after later pops. If this node stops first, the element is lost.
+    /// This node is not ready, or the key's home node cannot execute the command now. It can be retried,
+    /// and had no effect, except that a pop may have removed an element. This node then puts the element
+    /// back, which can be after later pops. If this node stops first, the element is lost.
     #[error("TRYAGAIN {0}")]
     TryAgain(TryAgain),
     /// The key's home node stopped responding, was partitioned away or lags far behind, or this node
@@ -298,8 +298,8 @@ impl Error {
     }
 }
 
-/// Why an atomic command must be retried.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+/// Why a command must be retried.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum TryAgain {
     /// `home_requires` is `majority`, `voters` is not set, and not more than half of the voters are
@@ -353,7 +353,7 @@ pub enum TryAgain {
          until the node is ready and the other nodes with a data_dir have started, or FORGET those \
          that are permanently lost"
     )]
-    NotReady,
+    StaleExpiry,
     /// `home_requires` is `majority`, and too many nodes were restarted while another is absent.
     /// The absent node may hold results that the restarted nodes would return a second time.
     #[error(
@@ -373,6 +373,16 @@ pub enum TryAgain {
          players to this roster, or its home node, is paused, overloaded or unreachable; try again"
     )]
     SeatNotDecided,
+    /// This node lacks the cluster's data. An asynchronous call has waited for `home_wait`.
+    #[error(
+        "this node is not ready, so the call had no effect; await `ready` before the first call, or \
+         try again. The node {reason}"
+    )]
+    #[non_exhaustive]
+    NotReady {
+        /// What the node is waiting for, as a sentence without its subject.
+        reason: String,
+    },
 }
 
 /// Formats a key for an error message: non-printable bytes are escaped, and it is truncated to 64

@@ -49,7 +49,7 @@ impl HeadcountPlugin {
         Ok(Self(node))
     }
 
-    /// Uses a node that is already running.
+    /// Uses a node that is already running. Commands on data fail until it is [ready](Node::ready).
     pub fn new(node: Node) -> Self {
         Self(node)
     }

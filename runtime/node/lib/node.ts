@@ -19,7 +19,7 @@ import { RoomHost } from "./native/room-host.js";
 import { Rooms, type RoomsOptions } from "./game/rooms.js";
 import { Roster, type RosterOptions } from "./data/roster.js";
 import { warn } from "./warnings.js";
-import { clearTimeout, performance, setTimeout } from "./timers.js";
+import { clearTimeout, performance, resolvesWithin, setTimeout } from "./timers.js";
 
 /** The default timeout for requests and `save`, in milliseconds. */
 const DEFAULT_TIMEOUT_MS = 5_000;
@@ -364,11 +364,14 @@ export class Node extends EventEmitter<NodeEvents> {
     if (!Number.isInteger(nodes) || nodes < 1)
       throw createError("BADOPTION", `the number of nodes to save on must be a positive integer, not ${String(nodes)}`);
     const deadline = performance.now() + timeout;
-    const flushed = this.#dispatcher.order.flush(timeout);
+    const isEarly = !this.#dispatcher.isReady;
+    if (isEarly && !(await resolvesWithin(this.ready(), timeout)))
+      throw createError("NOTSAVED", "this node is not ready, so earlier calls are still waiting; save again later");
+    const flushed = this.#dispatcher.order.flush(deadline - performance.now());
     if (flushed && !(await flushed))
       throw createError("NOTSAVED", "earlier calls are still waiting for atomic commands; save again later");
     const call = nextCallId();
-    native.save(this.#id, nodes, flushed ? deadline - performance.now() : timeout, call);
+    native.save(this.#id, nodes, isEarly || flushed ? deadline - performance.now() : timeout, call);
     await this.#dispatcher.waitFor(call);
   }
 

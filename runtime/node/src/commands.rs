@@ -199,7 +199,8 @@ fn reply_to_value(reply: &Reply, is_raw: bool) -> ReturnValue {
     }
 }
 
-/// Returns the result of a command that never waits.
+/// Returns the result of a command that never waits once the node is ready, before which JavaScript uses
+/// no fast path for data.
 #[inline]
 fn expect_ready<R>(result: impl Future<Output = Result<R, Error>>) -> Result<R, CodedError> {
     let result = result.now_or_never().unwrap_or(Err(Error::Closed));

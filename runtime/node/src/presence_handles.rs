@@ -111,6 +111,13 @@ pub fn send_deferred(handle_id: u32) {
     }));
 }
 
+/// Whether calls on data wait, because the node is not ready.
+#[napi]
+pub fn holds_calls(handle_id: u32) -> bool {
+    let is_early = |it: &Handle| Ok(it.presence.cluster().is_some_and(ClusterPresence::is_early));
+    with_handle(handle_id, is_early).unwrap_or(false)
+}
+
 /// Derives an `owned`, `session`, `atomic` or `raw` handle.
 #[napi]
 pub fn derive(handle_id: u32, kind: String) -> Result<u32, CodedError> {

@@ -243,7 +243,7 @@ pub fn nodes_with(rooms: u32, to: Vec<String>) -> Result<Vec<String>, CodedError
 #[napi]
 pub fn all_rooms(rooms: u32) -> Result<Vec<String>, CodedError> {
     with_rooms(rooms, |rooms, _| {
-        // These read the local replica, so they complete immediately.
+        // These read the local replica of a node that is ready, so they complete immediately.
         let results = rooms
             .all_rooms()
             .now_or_never()
@@ -261,7 +261,7 @@ pub fn all_rooms(rooms: u32) -> Result<Vec<String>, CodedError> {
 #[napi]
 pub fn room_size(rooms: u32, room: String) -> Result<f64, CodedError> {
     with_rooms(rooms, |rooms, _| {
-        // This reads the local replica, so it completes immediately.
+        // This reads the local replica of a node that is ready, so it completes immediately.
         let size = (rooms.check_room(&room))
             .and_then(|()| rooms.size(&room).now_or_never().unwrap_or(Ok(0)));
         Ok(size.map_err(|error| command_error(&error))? as f64)

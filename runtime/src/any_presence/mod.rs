@@ -220,7 +220,11 @@ impl AnyPresence {
 
     /// The handle to the local replica, for the features that need one. `None` on Redis.
     pub fn cluster(&self) -> Option<&ClusterPresence> {
-        self.indexed().ok()
+        match &self.0 {
+            Backend::Replica(presence) | Backend::Simulated { presence, .. } => Some(presence),
+            #[cfg(feature = "redis")]
+            Backend::Redis(_) => None,
+        }
     }
 
     /// The handle to Redis. `None` in a cluster.

@@ -10,6 +10,7 @@ use tokio::sync::SetOnce;
 
 use super::logins::Connection;
 use super::{Guard, Roster};
+use crate::simulation::SimulatedCall;
 
 /// What a roster's handle does with its sessions.
 #[derive(Debug, Clone, Copy, Default)]
@@ -27,6 +28,9 @@ pub(super) struct PendingLogin {
     exclusive_in: Option<Box<LocalTopic>>,
 }
 
+/// Such a login and its session.
+pub(super) type WrittenLogin = (PendingLogin, Tracked);
+
 impl Options {
     fn for_reference(self) -> Result<SessionOptions> {
         if self.window > SessionOptions::MAX_WINDOW {
@@ -43,7 +47,39 @@ impl Options {
 }
 
 impl<M> Roster<M> {
-    pub(super) async fn begin_login(&self, key: &str) -> Result<PendingLogin> {
+    /// The steps of `track` up to the write of its session.
+    pub(super) async fn write_login(&self, key: &str, meta: &[u8]) -> Result<WrittenLogin> {
+        let pending = self.begin_login(key).await?;
+        let tracking = (self.presence).track_login(self.name(), key, meta, pending.login);
+        Ok((pending, tracking.await?))
+    }
+
+    /// The same for `try_track`.
+    pub(super) async fn take_seat(
+        &self,
+        key: &str,
+        meta: Vec<u8>,
+        limit: usize,
+    ) -> Result<Option<WrittenLogin>> {
+        let pending = self.begin_login(key).await?;
+        let login = pending.login;
+        let admit =
+            |meta: Vec<u8>| (self.admission).admit(self.name(), key, meta.into(), limit, login);
+        let seat = if self.decoding.is_simulated {
+            let mut call = SimulatedCall::new("try_track", false);
+            if self.presence.has_simulated_outages() {
+                call.draw_failure(false);
+            }
+            call.args(&[self.name().as_bytes(), key.as_bytes(), &meta]);
+            call.arg(&limit);
+            Box::pin(call.run(admit(meta))).await
+        } else {
+            Box::pin(admit(meta)).await
+        };
+        Ok(seat?.map(|tracked| (pending, tracked)))
+    }
+
+    async fn begin_login(&self, key: &str) -> Result<PendingLogin> {
         let options = self.options.for_reference()?;
         let (mut exclusive_in, mut listed) = (None, Vec::new());
         if self.options.is_exclusive {

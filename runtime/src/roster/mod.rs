@@ -33,6 +33,7 @@
 //! ```
 
 mod admission;
+mod early_calls;
 mod exclusive;
 mod guard;
 mod kicks;
@@ -83,6 +84,9 @@ const MAX_OFFLINE_DELAY: Duration = Duration::from_hours(24);
 /// Reads are local. They include this node's completed calls of `track`, and other servers' changes
 /// shortly afterwards. On Redis, the first read loads the roster, and this process then keeps its
 /// copy up to date while it has a stream, and for 30 s after a read.
+///
+/// In a cluster, calls [wait until the node is ready](crate::Presence#before-the-node-is-ready). Only
+/// [`offline`](Self::offline) returns at once, and its events wait.
 ///
 /// While Redis is unreachable, calls fail and streams are silent. A server that is paused until its
 /// lease in Redis expires counts as lost, even in its own streams, and restores its sessions when it
@@ -236,7 +240,7 @@ impl<M> Roster<M> {
         }
         // The task could not tell the caller that the node has stopped, or that the name is too long.
         let marks = marks_key(self.name().as_bytes());
-        self.presence.without_simulation().hlen(marks).await?;
+        self.services.presence.hlen(marks).await?;
         Ok(OfflineEvents::open(&self.services, &self.decoding, after))
     }
 
@@ -261,9 +265,13 @@ impl<M> Roster<M> {
     /// Like [`track`](Self::track), with the JSON of an `M`.
     #[doc(hidden)] // for the npm package
     pub async fn track_encoded(&self, key: &str, meta: &[u8]) -> Result<Guard<M>> {
-        let pending = self.begin_login(key).await?;
-        let tracking = (self.presence).track_login(self.name(), key, meta, pending.login);
-        let tracked = tracking.await?;
+        let (pending, tracked) = if let Some(presence) = self.early() {
+            (self.untyped())
+                .write_login_when_ready(presence, key.into(), meta.into())
+                .await?
+        } else {
+            self.write_login(key, meta).await?
+        };
         self.finish_login(key, pending, tracked).await
     }
 
@@ -317,23 +325,15 @@ impl<M> Roster<M> {
         M: Serialize,
     {
         let (key, meta) = (key.as_ref(), self.decoding.codec.encode(self.name(), meta)?);
-        let pending = self.begin_login(key).await?;
-        let login = pending.login;
-        let admit =
-            |meta: Vec<u8>| (self.admission).admit(self.name(), key, meta.into(), limit, login);
-        let seat = if self.decoding.is_simulated {
-            let mut call = SimulatedCall::new("try_track", false);
-            if self.presence.has_simulated_outages() {
-                call.draw_failure(false);
-            }
-            call.args(&[self.name().as_bytes(), key.as_bytes(), &meta]);
-            call.arg(&limit);
-            Box::pin(call.run(admit(meta))).await
+        let seat = if let Some(presence) = self.early() {
+            (self.untyped())
+                .take_seat_when_ready(presence, key.into(), meta, limit)
+                .await
         } else {
-            Box::pin(admit(meta)).await
+            self.take_seat(key, meta, limit).await
         };
         Ok(match seat? {
-            Some(tracked) => Some(self.finish_login(key, pending, tracked).await?),
+            Some((pending, tracked)) => Some(self.finish_login(key, pending, tracked).await?),
             None => None,
         })
     }
@@ -362,6 +362,9 @@ impl<M> Roster<M> {
     /// Those of [`Guard::end`]. After [`Error::NotConfirmed`], the kick still takes effect.
     pub async fn kick(&self, key: impl AsRef<str>) -> Result<usize> {
         let (key, roster) = (key.as_ref(), self.name());
+        if let Some(presence) = self.early() {
+            return self.untyped().kick_when_ready(presence, key.into()).await;
+        }
         let kick = async {
             let local = self.presence.local_topic(roster).await?;
             let sessions = local.presence.presences_of(&local.topic, key).await?;
@@ -445,8 +448,9 @@ impl<M> Roster<M> {
     /// # Errors
     /// [`Error::TooMany`] beyond `max_watches`.
     pub async fn watch(&self) -> Result<Updates<M>> {
-        let local = self.presence.local_topic(self.name()).await?;
-        let players = AllPlayers::open(local)?;
+        let players = self
+            .open_stream(async |local| AllPlayers::open(local))
+            .await?;
         self.decoding.record_read("watch", [], &());
         Ok(Updates::new(players, self.decoding.clone()))
     }
@@ -460,11 +464,12 @@ impl<M> Roster<M> {
     /// # Errors
     /// [`Error::TooMany`] beyond `max_watches`, and [`Error::OutOfMemory`].
     pub async fn follow(&self, keys: impl IntoIterator<Item: AsRef<str>>) -> Result<Follower<M>> {
-        let keys: Vec<Blob> = (keys.into_iter())
+        let keys: Arc<[Blob]> = (keys.into_iter())
             .map(|key| key.as_ref().as_bytes().into())
             .collect();
-        let local = self.presence.local_topic(self.name()).await?;
-        let players = FollowedPlayers::open(local, &keys).await?;
+        let followed = Arc::clone(&keys);
+        let open = async move |local| FollowedPlayers::open(local, &followed).await;
+        let players = self.open_stream(open).await?;
         self.decoding
             .record_read("follow", keys.iter().map(|key| &**key), &());
         Ok(Follower::new(players, self.decoding.clone()))
@@ -473,7 +478,7 @@ impl<M> Roster<M> {
     /// Opens one stream for many followers.
     #[doc(hidden)] // for the npm package
     pub async fn follower_group(&self) -> Result<FollowerGroup> {
-        FollowerGroup::open(self.presence.local_topic(self.name()).await?).await
+        self.open_stream(FollowerGroup::open).await
     }
 
     /// Decodes the sessions in an update of a group.

@@ -138,6 +138,7 @@ impl Runner {
 
     fn set_ready(&mut self, by: ReadyBy) {
         self.cluster.mark_ready();
+        self.node.shared.release_calls();
         self.ready.send_replace(Some(by));
         self.serve_clients();
     }
@@ -228,11 +229,20 @@ impl Runner {
 
 /// Waits until the messages and writes from before `ready` are on their way. Returns how long that took.
 async fn send_early_output(node: &Node) -> Duration {
-    let (start, has_output) = (Instant::now(), || {
-        node.shared.read(|it, _| it.has_early_output())
-    });
+    let (start, shared) = (Instant::now(), &node.shared);
+    if shared.holds_calls() {
+        // Its messages may be writes.
+        wait_until(start + READY_TIMEOUT, node.actor.mark_mailbox()).await;
+    }
+    let has_output = || {
+        // The main loop has ended, so nothing else starts the waiting calls.
+        if shared.read(|it, _| it.ready().is_some()) {
+            shared.release_calls();
+        }
+        shared.has_waiting_writes() || shared.read(|it, _| it.has_early_output())
+    };
     if !has_output() {
-        return Duration::ZERO;
+        return start.elapsed().min(READY_TIMEOUT);
     }
     wait_until(start + READY_TIMEOUT, || !has_output()).await;
     let is_alone = (node.shared).read(|it, _| matches!(it.ready(), Some(ReadyBy::Alone { .. })));

@@ -247,7 +247,7 @@ async fn run(
         Err(error) => return drop(started.send(Err(error))),
     };
     let shared = Arc::clone(driver.shared());
-    shared.warn_of_early_reads();
+    shared.hold_calls();
     let me = cluster.me();
     let limits = shared.read(|state, _| state.limits().clone());
     let gossip_interval = limits.gossip_interval;
@@ -284,7 +284,7 @@ async fn run(
     tokio::task::yield_now().await;
     let (ready, stopped) = (watch::Sender::new(None), watch::Sender::new(None));
     let (presence, threads) = (
-        ClusterPresence::new(&shared),
+        ClusterPresence::new(&shared).before_ready(),
         Threads::new(matches!(host, Host::Simulation(_))),
     );
     let services = Arc::new(NodeServices::new(

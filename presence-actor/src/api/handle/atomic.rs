@@ -12,7 +12,8 @@ use headcount_cluster::WallMs;
 use headcount_cluster::platform::executor;
 use tokio::time::Instant;
 
-use super::{ClusterPresence, Shared};
+use super::early_calls::wait_if_early;
+use super::{ClusterPresence, HasHandle as _, Shared};
 use crate::collections::blob::Blob;
 use crate::format::atomic::{AtomicCommand, AtomicReply, Edit};
 use crate::format::element::End;
@@ -82,10 +83,11 @@ impl ClusterPresence {
         Ok(reply)
     }
 
-    async fn execute_on_home(&self, command: AtomicCommand) -> Result<Executed> {
+    pub(super) async fn execute_on_home(&self, command: AtomicCommand) -> Result<Executed> {
         if command.may_add_entries() && !self.scope.owner.is_shared() {
             return Err(Error::AtomicOwned);
         }
+        wait_if_early!(self, execute_on_home(command));
         let shared = &*self.scope.shared;
         let pop_source = if let AtomicCommand::Pop { end, key, .. } = &command {
             Some((*end, key.clone()))

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::early_calls::{copy, copy_all, copy_pairs, wait_if_early};
 use super::{ClusterPresence, HasHandle, PendingWrite};
 use crate::api::presence::Presence;
 use crate::collections::blob::Blob;
@@ -64,26 +65,24 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn publish(&self, topic: impl Arg, message: impl Arg) -> Result<usize> {
-        self.handle().publish_as(
-            &topic.arg_bytes(),
-            &message.arg_bytes(),
-            Delivery::Resumable,
-        )
+        let (handle, topic, message) = (self.handle(), topic.arg_bytes(), message.arg_bytes());
+        let held = handle.hold_message(&topic, &message);
+        held.unwrap_or_else(|| handle.publish_as(&topic, &message, Delivery::Resumable))
     }
 
     async fn channels(&self, pattern: Option<&str>) -> Result<Vec<Bytes>> {
+        wait_if_early!(self, channels(pattern.map(str::to_owned)));
         self.handle()
             .read(|state, _| state.channels(pattern.map(str::as_bytes)))
     }
 
     async fn exists(&self, keys: impl Args) -> Result<usize> {
-        keys.with(|keys| {
-            let first = keys.first().copied().unwrap_or_default();
-            (self.handle()).read_key(first, |state, _, now| state.exists(keys, now))
-        })
+        wait_if_early!(self, exists(copy_all(&keys)));
+        keys.with(|keys| self.handle().read(|state, now| state.exists(keys, now)))
     }
 
     async fn set(&self, key: impl Arg, value: impl Arg) -> Result<()> {
+        wait_if_early!(self, set(copy(&key), copy(&value)));
         let written = self.handle().begin_write(|replica, owner, now| {
             replica.set(owner, &key.arg_bytes(), &value.arg_bytes(), None, now)
         });
@@ -91,6 +90,7 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn setex(&self, key: impl Arg, value: impl Arg, seconds: i64) -> Result<()> {
+        wait_if_early!(self, setex(copy(&key), copy(&value), seconds));
         let written = self.handle().begin_write(|replica, owner, now| {
             replica.set(
                 owner,
@@ -104,6 +104,7 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn expire(&self, key: impl Arg, seconds: i64) -> Result<bool> {
+        wait_if_early!(self, expire(copy(&key), seconds));
         let written = self
             .handle()
             .begin_write(|replica, _, now| replica.expire(&key.arg_bytes(), seconds, now));
@@ -111,6 +112,7 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn persist(&self, key: impl Arg) -> Result<bool> {
+        wait_if_early!(self, persist(copy(&key)));
         let written = self
             .handle()
             .begin_write(|replica, _, now| replica.persist(&key.arg_bytes(), now));
@@ -118,16 +120,19 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn ttl(&self, key: impl Arg) -> Result<Ttl> {
+        wait_if_early!(self, ttl(copy(&key)));
         self.handle()
             .read_key(&key.arg_bytes(), |state, key, now| state.ttl(key, now))
     }
 
     async fn get(&self, key: impl Arg) -> Result<Option<Bytes>> {
+        wait_if_early!(self, get(copy(&key)));
         self.handle()
             .read_key(&key.arg_bytes(), |state, key, now| state.get(key, now))
     }
 
     async fn del(&self, keys: impl Args) -> Result<usize> {
+        wait_if_early!(self, del(copy_all(&keys)));
         let written = keys.with(|keys| {
             self.handle()
                 .begin_write(|replica, _, now| replica.del(keys, now))
@@ -136,6 +141,7 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn sadd(&self, key: impl Arg, members: impl Args) -> Result<usize> {
+        wait_if_early!(self, sadd(copy(&key), copy_all(&members)));
         let written = members.with(|members| {
             self.handle().begin_write(|replica, owner, now| {
                 replica.sadd(owner, &key.arg_bytes(), members, now)
@@ -145,17 +151,20 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn smembers(&self, key: impl Arg) -> Result<Values> {
+        wait_if_early!(self, smembers(copy(&key)));
         self.handle()
             .read_key(&key.arg_bytes(), |state, key, now| state.smembers(key, now))
     }
 
     async fn sismember(&self, key: impl Arg, member: impl Arg) -> Result<bool> {
+        wait_if_early!(self, sismember(copy(&key), copy(&member)));
         self.handle().read_key(&key.arg_bytes(), |state, key, now| {
             state.sismember(key, &member.arg_bytes(), now)
         })
     }
 
     async fn srem(&self, key: impl Arg, members: impl Args) -> Result<usize> {
+        wait_if_early!(self, srem(copy(&key), copy_all(&members)));
         let written = members.with(|members| {
             self.handle()
                 .begin_write(|replica, _, now| replica.srem(&key.arg_bytes(), members, now))
@@ -164,18 +173,18 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn scard(&self, key: impl Arg) -> Result<usize> {
+        wait_if_early!(self, scard(copy(&key)));
         self.handle()
             .read_key(&key.arg_bytes(), |state, key, now| state.scard(key, now))
     }
 
     async fn sinter(&self, keys: impl Args) -> Result<Vec<Bytes>> {
-        keys.with(|keys| {
-            let first = keys.first().copied().unwrap_or_default();
-            (self.handle()).read_key(first, |state, _, now| state.sinter(keys, now))
-        })
+        wait_if_early!(self, sinter(copy_all(&keys)));
+        keys.with(|keys| self.handle().read(|state, now| state.sinter(keys, now)))
     }
 
     async fn hset(&self, key: impl Arg, field: impl Arg, value: impl Arg) -> Result<bool> {
+        wait_if_early!(self, hset(copy(&key), copy(&field), copy(&value)));
         let written = self.handle().begin_write(|replica, owner, now| {
             replica.hset(
                 owner,
@@ -192,6 +201,7 @@ impl<T: HasHandle> Presence for T {
         key: impl Arg,
         pairs: &[(impl Arg + Sync, impl Arg + Sync)],
     ) -> Result<usize> {
+        wait_if_early!(self, hset_multiple(copy(&key), copy_pairs(pairs)));
         let pairs = pairs
             .iter()
             .flat_map(|(field, value)| [field.arg_bytes(), value.arg_bytes()]);
@@ -210,6 +220,7 @@ impl<T: HasHandle> Presence for T {
                 .increment_atomic(&key.arg_bytes(), Some(&field.arg_bytes()), by, None)
                 .await;
         }
+        wait_if_early!(self, hincrby(copy(&key), copy(&field), by));
         let written = self.handle().begin_write(|replica, owner, now| {
             replica.hincrby(owner, &key.arg_bytes(), &field.arg_bytes(), by, now)
         });
@@ -234,6 +245,7 @@ impl<T: HasHandle> Presence for T {
                 )
                 .await;
         }
+        wait_if_early!(self, hincrbyex(copy(&key), copy(&field), by, seconds));
         let written = self.handle().begin_write(|replica, owner, now| {
             replica.hincrbyex(
                 owner,
@@ -248,23 +260,27 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn hget(&self, key: impl Arg, field: impl Arg) -> Result<Option<Bytes>> {
+        wait_if_early!(self, hget(copy(&key), copy(&field)));
         self.handle().read_key(&key.arg_bytes(), |state, key, now| {
             state.hget(key, &field.arg_bytes(), now)
         })
     }
 
     async fn hgetall(&self, key: impl Arg) -> Result<Vec<(Bytes, Bytes)>> {
+        wait_if_early!(self, hgetall(copy(&key)));
         self.handle()
             .read_key(&key.arg_bytes(), |state, key, now| state.hgetall(key, now))
     }
 
     async fn hexists(&self, key: impl Arg, field: impl Arg) -> Result<bool> {
+        wait_if_early!(self, hexists(copy(&key), copy(&field)));
         self.handle().read_key(&key.arg_bytes(), |state, key, now| {
             state.hexists(key, &field.arg_bytes(), now)
         })
     }
 
     async fn hdel(&self, key: impl Arg, fields: impl Args) -> Result<usize> {
+        wait_if_early!(self, hdel(copy(&key), copy_all(&fields)));
         let written = fields.with(|fields| {
             self.handle()
                 .begin_write(|replica, _, now| replica.hdel(&key.arg_bytes(), fields, now))
@@ -273,6 +289,7 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn hlen(&self, key: impl Arg) -> Result<usize> {
+        wait_if_early!(self, hlen(copy(&key)));
         self.handle()
             .read_key(&key.arg_bytes(), |state, key, now| state.hlen(key, now))
     }
@@ -284,6 +301,7 @@ impl<T: HasHandle> Presence for T {
                 .increment_atomic(&key.arg_bytes(), None, by, None)
                 .await;
         }
+        wait_if_early!(self, incrby(copy(&key), by));
         let written = self
             .handle()
             .begin_write(|replica, owner, now| replica.incrby(owner, &key.arg_bytes(), by, now));
@@ -295,6 +313,7 @@ impl<T: HasHandle> Presence for T {
             let key = Blob::from(key.arg_bytes());
             return Box::pin(self.handle().increment_atomic_expire_nx(key, by, seconds)).await;
         }
+        wait_if_early!(self, incrby_expire_nx(copy(&key), by, seconds));
         let written = self.handle().begin_write(|replica, owner, now| {
             replica.incrby_expire_nx(owner, &key.arg_bytes(), by, seconds, None, now)
         });
@@ -302,6 +321,7 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn rpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
+        wait_if_early!(self, rpush(copy(&key), copy_all(&values)));
         let written = values.with(|values| {
             self.handle().begin_write(|replica, owner, now| {
                 replica.push(owner, End::Right, &key.arg_bytes(), values, now)
@@ -311,6 +331,7 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn lpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
+        wait_if_early!(self, lpush(copy(&key), copy_all(&values)));
         let written = values.with(|values| {
             self.handle().begin_write(|replica, owner, now| {
                 replica.push(owner, End::Left, &key.arg_bytes(), values, now)
@@ -328,6 +349,7 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn brpop(&self, keys: impl Args, timeout: Duration) -> Result<Option<(Bytes, Bytes)>> {
+        wait_if_early!(self, brpop(copy_all(&keys), timeout));
         let started = keys.with(|keys| {
             self.handle()
                 .write(|state, _, now| state.begin_blocking_pop(End::Right, keys, now))
@@ -338,6 +360,7 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn blpop(&self, keys: impl Args, timeout: Duration) -> Result<Option<(Bytes, Bytes)>> {
+        wait_if_early!(self, blpop(copy_all(&keys), timeout));
         let started = keys.with(|keys| {
             self.handle()
                 .write(|state, _, now| state.begin_blocking_pop(End::Left, keys, now))
@@ -348,11 +371,13 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn llen(&self, key: impl Arg) -> Result<usize> {
+        wait_if_early!(self, llen(copy(&key)));
         self.handle()
             .read_key(&key.arg_bytes(), |state, key, now| state.llen(key, now))
     }
 
     async fn lrange(&self, key: impl Arg, start: i64, stop: i64) -> Result<Vec<Bytes>> {
+        wait_if_early!(self, lrange(copy(&key), start, stop));
         self.handle().read_key(&key.arg_bytes(), |state, key, now| {
             state.lrange(key, start, stop, now)
         })

@@ -3,15 +3,17 @@
 //!
 //! `shared` has the state lock, `loop_priority` its priority for game loops, `bursts` the choice of
 //! the thread that sends, `commands` the public methods, `atomic` the waits for atomic commands, and
-//! `peer_wait` those for subscriptions. `early_reads` warns of reads before readiness.
+//! `peer_wait` those for subscriptions. Calls before readiness wait in the `ready_gate`, and
+//! `early_calls` has their callers' side.
 
 mod ack_waiters;
 mod atomic;
 mod bursts;
 mod commands;
-mod early_reads;
+pub(crate) mod early_calls;
 mod loop_priority;
 mod peer_wait;
+mod ready_gate;
 mod shared;
 
 use std::fmt;
@@ -21,6 +23,7 @@ use headcount_cluster::WallMs;
 
 pub use self::atomic::{AtomicCall, CallGuard};
 pub use self::peer_wait::PeerWait;
+pub use self::ready_gate::Access;
 pub use self::shared::{SendGuard, Shared};
 use crate::api::batch::Writer;
 use crate::format::dot::Owner;
@@ -71,6 +74,8 @@ pub struct ClusterPresence {
     ack_policy: AckPolicy,
     /// Whether increments are atomic commands, executed on the key's home node.
     is_atomic: bool,
+    /// False for headcount's own calls.
+    waits_for_ready: bool,
 }
 
 impl fmt::Debug for ClusterPresence {
@@ -89,6 +94,7 @@ impl ClusterPresence {
             scope: HandleScope::new(shared, |_| Owner::SHARED),
             ack_policy: AckPolicy::default(),
             is_atomic: false,
+            waits_for_ready: true,
         }
     }
 
@@ -157,10 +163,9 @@ impl ClusterPresence {
         self.scope.shared.read(read)
     }
 
-    /// Reads a key for the application.
+    /// Reads a key, whose bytes are prepared outside the lock.
     #[inline]
     fn read_key<R>(&self, key: &[u8], read: impl FnOnce(&State, &[u8], WallMs) -> R) -> R {
-        self.shared().check_early_read(key);
         self.read(|state, now| read(state, key, now))
     }
 
@@ -233,9 +238,9 @@ impl ClusterPresence {
     /// Returns a handle with the same owner that waits neither for peers nor for a home node.
     pub(crate) fn without_waiting(&self) -> Self {
         Self {
-            scope: Arc::clone(&self.scope),
             ack_policy: AckPolicy::default(),
             is_atomic: false,
+            ..self.clone()
         }
     }
 

@@ -24,6 +24,7 @@ use tokio::sync::{Notify, watch};
 use super::ack_waiters::AckWaiters;
 use super::bursts::Bursts;
 use super::loop_priority::LoopPriority;
+use super::ready_gate::ReadyGate;
 use crate::api::batch::Writer;
 use crate::api::track::linger::Lingering;
 use crate::collections::blob::Blob;
@@ -66,8 +67,7 @@ pub struct Shared {
     /// What the streams of each presence topic or prefix share. `track` defines the types.
     pub(crate) presence_feeds: Mutex<BTreeMap<PresenceSelector, Weak<dyn Any + Send + Sync>>>,
     pub(crate) lingering: Lingering,
-    /// Whether the application's next read may be its first before the node is ready.
-    pub(super) checks_reads: AtomicBool,
+    pub(super) gate: ReadyGate,
     pub(crate) after_messages: OnceLock<MessageHook>,
     /// How long atomic commands waited, unless this node could execute them at once.
     pub atomic_waits: Histogram,
@@ -114,7 +114,7 @@ impl Shared {
             history_branches: Mutex::default(),
             presence_feeds: Mutex::default(),
             lingering: Lingering::default(),
-            checks_reads: AtomicBool::new(false),
+            gate: ReadyGate::default(),
             after_messages: OnceLock::new(),
             atomic_waits: Histogram::default(),
         })

@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 pub use self::cursor::HistoryEvent;
 pub use self::subscription::HistorySubscription;
-use crate::api::handle::{ClusterPresence, HasHandle as _};
+use crate::api::handle::{Access, ClusterPresence, HasHandle as _};
 use crate::api::local::LocalPresence;
 use crate::collections::blob::Blob;
 use crate::format::atomic::{AtomicCommand, AtomicReply, Edit};
@@ -153,9 +153,11 @@ impl History {
     /// Returns the last `count` messages in the local replica, oldest first.
     ///
     /// # Errors
-    /// [`Error::EmptyName`] or [`Error::TooLarge`] for the topic, [`Error::Closed`].
+    /// [`Error::EmptyName`] or [`Error::TooLarge`] for the topic, [`Error::Closed`], and
+    /// [`NotReady`](crate::TryAgain::NotReady) until the node is ready.
     pub fn recent(&self, count: usize) -> Result<Vec<HistoryMessage>> {
         self.check_topic()?;
+        self.presence.shared().check_ready()?;
         let now = self.presence.shared().now();
         let mut messages: Vec<HistoryMessage> = self.presence.read(|state, _| {
             let stored = state.messages_newest_first(&self.key, now)?;
@@ -169,13 +171,18 @@ impl History {
     }
 
     /// Subscribes to the messages after an id, both stored and future ones. `None` starts at the
-    /// oldest stored message. Waits until the node has loaded the cluster's data.
+    /// oldest stored message. It [waits until the node is ready](crate::Presence#before-the-node-is-ready).
     ///
     /// # Errors
     /// As [`watch`](crate::Watching::watch). Each subscription counts as one watch.
     pub async fn subscribe(&self, after: Option<MessageId>) -> Result<HistorySubscription> {
         self.check_topic()?;
-        HistorySubscription::start(self.presence.clone(), self.key.clone(), after).await
+        let key = self.key.clone();
+        let start = move |presence| HistorySubscription::start(presence, key, after);
+        if self.presence.is_early() {
+            return self.presence.when_ready(Access::Read, start).await;
+        }
+        start(self.presence.clone()).await
     }
 
     /// Removes all messages, and frees the topic within ten minutes. Later messages still get

@@ -10,15 +10,17 @@ use super::counts::CountUpdates;
 use super::diffs::PresenceDiffs;
 use super::queries::{occupied_topics, query};
 use super::tracked::Tracked;
-use crate::api::handle::{ClusterPresence, HasHandle, Shared};
+use crate::api::handle::early_calls::wait_if_early;
+use crate::api::handle::{ClusterPresence, HasHandle};
 use crate::collections::blob::Blob;
-use crate::replica::presences::keys::topic_key;
+use crate::replica::presences::keys::{KEY_PREFIX, topic_key};
 use crate::replica::presences::{PresenceCount, PresencePage, Presences, Present};
 use crate::types::args::Arg;
 use crate::types::error::Result;
 
 /// Tracking which sessions are present, for handles of a node and of
-/// [`LocalPresence`](crate::LocalPresence).
+/// [`LocalPresence`](crate::LocalPresence). Each method
+/// [waits until the node is ready](crate::Presence#before-the-node-is-ready).
 ///
 /// ```
 /// # use headcount_presence as headcount;
@@ -93,7 +95,10 @@ pub trait Tracking: HasHandle {
             Bytes::copy_from_slice(&key.arg_bytes()),
             Bytes::copy_from_slice(&meta.arg_bytes()),
         );
-        async move { Tracked::start(self.handle(), hash_key, &key, &meta).await }
+        async move {
+            wait_if_early!(self, track(topic_of(&hash_key), key, meta));
+            Tracked::start(self.handle(), hash_key, &key, &meta).await
+        }
     }
 
     /// All sessions that are present under a topic, in the whole cluster.
@@ -105,8 +110,11 @@ pub trait Tracking: HasHandle {
     fn presences(&self, topic: impl Arg) -> impl Future<Output = Result<Presences>> + Send {
         let hash_key = topic_key(&topic.arg_bytes());
         async move {
-            let copy =
-                checked(self.handle()).read(|state, now| state.copy_presences(&hash_key, now))?;
+            wait_if_early!(self, presences(topic_of(&hash_key)));
+            let copy = self
+                .handle()
+                .shared()
+                .read(|state, now| state.copy_presences(&hash_key, now))?;
             Ok(copy.presences())
         }
     }
@@ -138,7 +146,8 @@ pub trait Tracking: HasHandle {
     ) -> impl Future<Output = Result<Arc<Presences>>> + Send {
         let hash_key = topic_key(&topic.arg_bytes());
         async move {
-            let (cache, copy) = checked(self.handle()).read(|state, now| {
+            wait_if_early!(self, shared_presences(topic_of(&hash_key)));
+            let (cache, copy) = self.handle().shared().read(|state, now| {
                 let cache = state.presence_cache(&hash_key, now)?;
                 let copy = cache
                     .get()
@@ -161,7 +170,10 @@ pub trait Tracking: HasHandle {
         topic: impl Arg,
     ) -> impl Future<Output = Result<PresenceDiffs>> + Send {
         let hash_key = topic_key(&topic.arg_bytes());
-        async move { PresenceDiffs::open(self.handle().shared(), &hash_key) }
+        async move {
+            wait_if_early!(self, watch_presences(topic_of(&hash_key)));
+            PresenceDiffs::open(self.handle().shared(), &hash_key)
+        }
     }
 
     /// The numbers of players and of sessions in a topic.
@@ -174,7 +186,8 @@ pub trait Tracking: HasHandle {
     ) -> impl Future<Output = Result<PresenceCount>> + Send {
         let topic = Bytes::copy_from_slice(&topic.arg_bytes());
         async move {
-            let occupancy = query(checked(self.handle()), |it| it.occupancy(&topic)).await?;
+            wait_if_early!(self, presence_count(topic));
+            let occupancy = query(self.handle().shared(), |it| it.occupancy(&topic)).await?;
             Ok(PresenceCount::new(topic, occupancy))
         }
     }
@@ -189,9 +202,10 @@ pub trait Tracking: HasHandle {
         key: impl Arg,
     ) -> impl Future<Output = Result<Vec<Present>>> + Send {
         let (topic, key) = (Blob::from(topic.arg_bytes()), Blob::from(key.arg_bytes()));
-        query(checked(self.handle()), move |it| {
-            it.sessions_of(&topic, &key)
-        })
+        async move {
+            wait_if_early!(self, presences_of(topic.to_bytes(), key.to_bytes()));
+            query(self.handle().shared(), |it| it.sessions_of(&topic, &key)).await
+        }
     }
 
     /// Up to `size` players of a topic, in the byte order of their keys. `after` is `None` for the
@@ -210,7 +224,11 @@ pub trait Tracking: HasHandle {
         let (topic, after) = (Blob::from(topic.arg_bytes()), after.map(Blob::from));
         async move {
             PresencePage::check_size(size)?;
-            let shared = checked(self.handle());
+            wait_if_early!(
+                self,
+                presence_page(topic.to_bytes(), after.as_ref().map(Blob::to_bytes), size)
+            );
+            let shared = self.handle().shared();
             query(shared, |it| it.page(&topic, after.as_deref(), size)).await
         }
     }
@@ -221,7 +239,10 @@ pub trait Tracking: HasHandle {
     /// [`Error::Closed`](crate::Error::Closed).
     fn topics_of(&self, key: impl Arg) -> impl Future<Output = Result<Vec<Bytes>>> + Send {
         let key = Blob::from(key.arg_bytes());
-        query(checked(self.handle()), move |it| it.topics_of(&key))
+        async move {
+            wait_if_early!(self, topics_of(key.to_bytes()));
+            query(self.handle().shared(), |it| it.topics_of(&key)).await
+        }
     }
 
     /// The counts of the occupied topics that begin with `prefix`, in byte order. The prefix is not
@@ -235,7 +256,8 @@ pub trait Tracking: HasHandle {
     ) -> impl Future<Output = Result<Vec<PresenceCount>>> + Send {
         let prefix = Blob::from(prefix.arg_bytes());
         async move {
-            let shared = checked(self.handle());
+            wait_if_early!(self, presence_counts(prefix.to_bytes()));
+            let shared = self.handle().shared();
             query(shared, |_| ()).await?;
             let topics = occupied_topics(shared, &prefix)?.into_iter();
             Ok((topics.map(|(topic, it)| PresenceCount::new(topic, it))).collect())
@@ -267,6 +289,7 @@ pub trait Tracking: HasHandle {
     ) -> impl Future<Output = Result<CountUpdates>> + Send {
         let prefix = Blob::from(prefix.arg_bytes());
         async move {
+            wait_if_early!(self, watch_presence_counts(prefix.to_bytes()));
             let shared = self.handle().shared();
             // A refusal does not wait for the index.
             let updates = CountUpdates::open(shared, prefix)?;
@@ -288,8 +311,7 @@ impl ClusterPresence {
     }
 }
 
-/// The state, for a read of the application.
-fn checked(handle: &ClusterPresence) -> &Shared {
-    handle.shared().check_early_read(b"");
-    handle.shared()
+/// The inverse of [`topic_key`].
+fn topic_of(hash_key: &Bytes) -> Bytes {
+    hash_key.slice(KEY_PREFIX.len()..)
 }

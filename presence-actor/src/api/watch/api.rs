@@ -8,12 +8,14 @@ use std::future::Future;
 use std::sync::Arc;
 
 use super::stream::Watch;
+use crate::api::handle::early_calls::{copy, wait_if_early};
 use crate::api::handle::{ClusterPresence, HasHandle};
 use crate::replica::store::watching::watches::{Isolation, Selector};
 use crate::types::args::Arg;
 use crate::types::error::Result;
 
-/// Watching keys, for handles of a node and of [`LocalPresence`](crate::LocalPresence).
+/// Watching keys, for handles of a node and of [`LocalPresence`](crate::LocalPresence). Each method
+/// [waits until the node is ready](crate::Presence#before-the-node-is-ready).
 ///
 /// ```
 /// # use headcount_presence as headcount;
@@ -36,7 +38,10 @@ pub trait Watching: HasHandle {
     /// [`Error::TooLarge`](crate::Error::TooLarge) for the key,
     /// [`Error::TooMany`](crate::Error::TooMany) watches, [`Error::Closed`](crate::Error::Closed).
     fn watch(&self, key: impl Arg) -> impl Future<Output = Result<Watch>> + Send {
-        async move { start(self, Selector::Key(key.arg_bytes().into())) }
+        async move {
+            wait_if_early!(self, watch(copy(&key)));
+            start(self, Selector::Key(key.arg_bytes().into()))
+        }
     }
 
     /// Watches all keys that begin with `prefix`, including keys created later. An empty prefix
@@ -45,7 +50,10 @@ pub trait Watching: HasHandle {
     /// # Errors
     /// As [`watch`](Self::watch).
     fn watch_prefix(&self, prefix: impl Arg) -> impl Future<Output = Result<Watch>> + Send {
-        async move { start(self, Selector::Prefix(prefix.arg_bytes().into())) }
+        async move {
+            wait_if_early!(self, watch_prefix(copy(&prefix)));
+            start(self, Selector::Prefix(prefix.arg_bytes().into()))
+        }
     }
 }
 

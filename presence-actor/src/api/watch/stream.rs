@@ -74,8 +74,16 @@ impl Watch {
     /// For a prefix this reads every key of the node.
     ///
     /// # Errors
-    /// [`Error::Closed`].
+    /// [`Error::Closed`], and [`NotReady`](crate::TryAgain::NotReady) if this watch comes from the
+    /// synchronous API of a node that is not ready.
     pub fn current(&mut self) -> Result<Vec<Change>> {
+        self.shared.upgrade().ok_or(Error::Closed)?.check_ready()?;
+        self.current_before_ready()
+    }
+
+    /// Like [`current`](Self::current), for a caller that expects an incomplete replica.
+    #[doc(hidden)]
+    pub fn current_before_ready(&mut self) -> Result<Vec<Change>> {
         let shared = self.shared.upgrade().ok_or(Error::Closed)?;
         shared.write(|state, now| {
             state

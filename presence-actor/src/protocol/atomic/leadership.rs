@@ -63,7 +63,8 @@ impl State {
     /// [`Error::TryAgain`], with what is missing.
     #[inline]
     pub fn check_majority(&self) -> Result<(), Error> {
-        (self.atomic.leadership.refusal).map_or(Ok(()), |reason| Err(Error::TryAgain(reason)))
+        (self.atomic.leadership.refusal.clone())
+            .map_or(Ok(()), |reason| Err(Error::TryAgain(reason)))
     }
 
     /// Replaces the leader, and discards the work that was queued for the previous one.

@@ -147,7 +147,7 @@ impl State {
 
     pub(super) fn update_shortfall(&mut self) {
         self.consensus.shortfall = self.find_shortfall();
-        self.set_refusal(self.shortfall().map(|it| it.reason));
+        self.set_refusal(self.shortfall().map(|it| it.reason.clone()));
     }
 
     fn find_shortfall(&self) -> Option<Shortfall> {

@@ -188,7 +188,8 @@ fn log_shortfall(node: &str, shortfall: &Shortfall) {
         | TryAgain::PopNotConfirmed { .. }
         | TryAgain::Overloaded
         | TryAgain::SeatNotDecided
-        | TryAgain::NotReady => {}
+        | TryAgain::StaleExpiry
+        | TryAgain::NotReady { .. } => {}
     }
 }
 

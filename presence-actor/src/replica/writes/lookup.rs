@@ -164,7 +164,7 @@ impl Replica {
                 Freshness::Incomplete | Freshness::Current => false,
             };
             if may_be_renewed {
-                return Err(Error::TryAgain(TryAgain::NotReady));
+                return Err(Error::TryAgain(TryAgain::StaleExpiry));
             }
             if key_state.is_orphan() {
                 self.remove_observed(key, now);

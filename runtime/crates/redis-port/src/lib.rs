@@ -99,12 +99,14 @@ struct ServerState {
 
 impl ServerState {
     fn new(node: Box<dyn Node>, settings: Settings) -> Result<Self, SettingError> {
-        let store = Store::new(&node.presence());
+        // Each connection answers `LOADING` by itself.
+        let presence = node.presence().before_ready();
+        let store = Store::new(&presence);
         Ok(Self {
             handle: node.server_handle(),
             leader_inbox: (store.read(|store| store.requires_majority())).then(LeaderInbox::new),
             store,
-            presence: node.presence(),
+            presence,
             requests: node.requests(),
             access: AccessList::new(Users::load(settings.users.clone())?),
             wanted_users: settings.users.clone().into(),

@@ -62,7 +62,10 @@ export class History<Value extends string | Buffer = string> {
     })) as string;
   }
 
-  /** Returns the last `count` messages that this node has, oldest first. It does not wait for a pending `publish` or `clear`. */
+  /**
+   * Returns the last `count` messages that this node has, oldest first. It does not wait for a pending `publish` or
+   * `clear`, and throws `TRYAGAIN` until the node is ready.
+   */
   recent(count: number): HistoryMessage<Value>[] {
     return native.historyRecent(this.#presence.handle, this.#topic, count).map(toMessage<Value>);
   }

@@ -113,6 +113,12 @@ const MAX_POP_CHECK_INTERVAL_MS = 100;
  * A handle to a node's data and topics. Values are strings, numbers or `Uint8Array`s, and are returned as strings, or
  * as `Buffer`s after {@link raw}. Promises reject with a {@link HeadcountError}.
  *
+ * ## Before the node is ready
+ *
+ * Calls on data and on tracked sessions wait until the node is ready, and then take effect in order. One that has waited
+ * for `homeWait` rejects with `TRYAGAIN`, and has had no effect. `subscribe` and `publish` do not wait, but a message is
+ * delivered after the writes that were waiting when it was published.
+ *
  * ## Order of calls
  *
  * Calls on one key or topic take effect in the order in which they were made, through any handle of the node, whether
@@ -149,7 +155,7 @@ export class Presence<Value extends string | Buffer = string> {
   /** Shared by a session's handles. Each of them, and each tracked session, would keep the session open. */
   readonly #scope: Scope | undefined;
   readonly #order: CallOrder;
-  /** Whether commands complete synchronously and return strings, so that the fast paths can be used. */
+  /** Whether a ready node's commands complete synchronously and return strings, so that the fast paths can be used. */
   readonly #useFastPaths: boolean;
   readonly #incrementKind: CallKind;
   /** The number of this handle's calls that wait for earlier ones. */
@@ -183,7 +189,7 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   #isFast(key: Data): boolean {
-    return this.#useFastPaths && this.#order.isFree(key);
+    return this.#useFastPaths && this.#dispatcher.isReady && this.#order.isFree(key);
   }
 
   /**
@@ -486,7 +492,7 @@ export class Presence<Value extends string | Buffer = string> {
   increment(key: Data, by: number): number | Promise<number> {
     if (!Number.isSafeInteger(by) || !this.#order.isFree(key, this.#incrementKind))
       return this.#run(this.#incrementKind, "INCRBY", key, by) as number | Promise<number>;
-    if (this.#useFastPaths) return fastPaths.incrby(this.#handle, key, by);
+    if (this.#useFastPaths && this.#dispatcher.isReady) return fastPaths.incrby(this.#handle, key, by);
     const call = nextCallId();
     return fastPaths.countKey(this.#handle, key, by, call) ?? this.#waitForSum(key, call);
   }
@@ -759,5 +765,6 @@ async function untilServedOrBlocked(handle: number, keys: Data[], popped: Promis
   }
 }
 
+/** It is also true while the node is not ready, because the pop may then still find an element. */
 const anyExists = (handle: number, keys: Data[]): boolean =>
   native.run(handle, ["EXISTS", ...keys], nextCallId()) !== 0;

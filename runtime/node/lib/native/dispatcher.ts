@@ -61,6 +61,7 @@ export class Dispatcher {
   readonly #streams = new Map<number, StreamListener>();
   #isClosed = false;
   #isSendDue = false;
+  #isReady = false;
 
   /** `closedMessage` is the error message for calls that fail because of `close`. */
   constructor(closedMessage = "this node has left the cluster") {
@@ -70,6 +71,11 @@ export class Dispatcher {
   /** Whether the node has stopped. */
   get isClosed(): boolean {
     return this.#isClosed;
+  }
+
+  /** Whether the node has become ready or has stopped. Until then calls on data wait, which no fast path can. */
+  get isReady(): boolean {
+    return (this.#isReady ||= !native.holdsCalls(this.handle));
   }
 
   throwIfClosed(): void {

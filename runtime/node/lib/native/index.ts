@@ -123,6 +123,7 @@ export interface Native {
   answerOffline(stream: number, key: string, number: number, isHandled: boolean): void;
   rosterGet(roster: RosterName, key: string, call: number): string | undefined;
   rosterList(roster: RosterName, call: number): string | undefined;
+  holdsCalls(handle: number): boolean;
   waitForReplication(handle: number, call: number): NativeValue;
   catchUp(handle: number, topic: string, call: number): NativeValue;
   rosterCount(roster: RosterName, call: number): string | undefined;

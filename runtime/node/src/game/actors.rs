@@ -64,6 +64,16 @@ impl Kind {
             .unwrap_or(actors))
     }
 
+    /// Refuses a synchronous read until the node is ready.
+    pub(crate) fn check_ready(&self) -> Result<(), CodedError> {
+        let ready = nodes::lookup(self.node)?
+            .0
+            .presence()
+            .shared()
+            .check_ready();
+        ready.map_err(|error| actor_error(error.into()))
+    }
+
     /// Runs a call as a stream, so that JavaScript can cancel it.
     pub(crate) fn spawn_call<F>(
         &self,
@@ -170,6 +180,7 @@ pub fn tell_actor(kind: Kind, id: String, name: String, message: String) -> Resu
 /// The matches of a pool, as JSON.
 #[napi]
 pub fn list_matches(kind: Kind, pool: String) -> Result<String, CodedError> {
+    kind.check_ready()?;
     let matches = kind.actors()?.list(pool).into_iter();
     let matches = matches
         .map(|listed| json!({ "id": listed.id, "node": listed.node.whole(), "free": listed.free }));

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use headcount::Access;
 use headcount::actors::{Matchmaking, ServerInbox};
 use napi_derive::napi;
 use serde_json::Value;
@@ -46,9 +47,16 @@ pub fn call_matchmaking(
     stream: CallId,
 ) -> Result<(), CodedError> {
     let matchmaking = kind.matchmaking()?;
-    let mut executing = Box::pin(async move { matchmaking.execute(&command, &args).await });
-    let runtime = nodes::lookup(kind.node)?.0.runtime().clone();
-    let _context = runtime.enter();
+    let (node, _) = nodes::lookup(kind.node)?;
+    let presence = node.presence();
+    let mut executing = Box::pin(async move {
+        let call = async move { matchmaking.execute(&command, &args).await };
+        if presence.is_early() {
+            return presence.when_ready(Access::Write, |_| call.map(Ok)).await?;
+        }
+        call.await
+    });
+    let _context = node.runtime().enter();
     let reply = executing.as_mut().now_or_never();
     kind.spawn_call(stream, async move |_, responder| {
         let reply = match reply {
@@ -66,6 +74,7 @@ pub fn read_matchmaking(
     command: String,
     name: String,
 ) -> Result<Option<String>, CodedError> {
+    kind.check_ready()?;
     let reply = kind
         .matchmaking()?
         .execute(&command, &[name])

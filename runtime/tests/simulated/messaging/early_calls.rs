@@ -1,11 +1,12 @@
-//! Calls before a node is ready, and subscriptions that do not wait.
+//! Messages and leaves before a node is ready, and subscriptions that do not wait.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
 use headcount::pubsub::Subscription;
-use headcount::{Presence as _, SocketEvent};
+use headcount::{ClusterPresence, Presence as _, SocketEvent};
 use headcount_simulations::{Simulation, World, seeds};
 use tempfile::NamedTempFile;
 use tracing::subscriber::DefaultGuard;
@@ -13,11 +14,10 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::inspect::{TIMEOUT, drain_messages, secs, value};
 
-const EARLY_READ: &str = "has read data before this node is ready";
 const EARLY_LEAVE: &str = "is leaving before it has joined its cluster";
 
 /// Starts `a` and `b`, and then `job`, which is cut off from them and so cannot become ready.
-fn with_job(simulation: Simulation, test: impl FnOnce(&mut World) + Send) {
+pub(super) fn with_job(simulation: Simulation, test: impl FnOnce(&mut World) + Send) {
     simulation.run(|world| {
         world.boot("a");
         world.boot("b");
@@ -34,31 +34,45 @@ fn with_job(simulation: Simulation, test: impl FnOnce(&mut World) + Send) {
     });
 }
 
-fn simulation(seed: u64) -> Simulation {
+pub(super) fn simulation(seed: u64) -> Simulation {
     Simulation::of(["a", "b", "job"])
         .seed(seed)
         .configure(|config| config.join_timeout = TIMEOUT)
 }
 
-fn subscribe(world: &mut World, node: &str) -> Subscription {
+pub(super) fn subscribe(world: &mut World, node: &str) -> Subscription {
     world.on(node, async |it| it.subscribe("news").await.unwrap())
 }
 
-fn publish(world: &World, node: &str, message: impl std::fmt::Display + Copy) {
+pub(super) fn publish(world: &World, node: &str, message: impl std::fmt::Display + Copy) {
     let presence = world.node(node).immediate();
     presence.publish("news", message.to_string()).unwrap();
 }
 
-struct Log(NamedTempFile, #[allow(dead_code)] DefaultGuard);
+/// Gives a call on the job its first poll, which must not complete it.
+pub(super) fn begin<T: 'static>(
+    world: &mut World,
+    call: impl AsyncFnOnce(ClusterPresence) -> T + 'static,
+) -> LocalBoxFuture<'static, T> {
+    world
+        .on("job", async move |presence| {
+            let mut call = async move { call(presence).await }.boxed_local();
+            assert!((&mut call).now_or_never().is_none(), "it has not waited");
+            (call,)
+        })
+        .0
+}
+
+pub(super) struct Log(NamedTempFile, #[allow(dead_code)] DefaultGuard);
 
 impl Log {
-    fn start() -> Self {
+    pub(super) fn start() -> Self {
         let file = NamedTempFile::new().unwrap();
         let log = tracing_subscriber::fmt().with_writer(Arc::new(file.reopen().unwrap()));
         Self(file, log.finish().set_default())
     }
 
-    fn count(&self, text: &str) -> usize {
+    pub(super) fn count(&self, text: &str) -> usize {
         std::fs::read_to_string(&self.0)
             .unwrap()
             .matches(text)
@@ -97,17 +111,18 @@ fn a_job_that_leaves_before_it_is_ready_delivers_its_messages_packets_and_writes
         });
         let mut socket = world.on("b", async move |_| there.connect("ann", "").await.unwrap());
         publish(world, "job", "hello");
-        world.on("job", async move |presence| {
-            presence.set("motd", "hello").await.unwrap();
+        world.on("job", async move |_| {
             here.to("ann").broadcast("packet").await.unwrap();
         });
+        let written = begin(world, async |it| it.set("motd", "hello").await);
         world.heal();
         world.leave("job");
         assert_eq!(drain_messages(&mut news), ["hello"]);
+        assert_eq!(world.on("a", async |_| written.await), Ok(()));
         assert_eq!(value(world, "a", "motd").unwrap(), "hello");
         let event = socket.recv().now_or_never().flatten();
         assert!(matches!(event, Some(SocketEvent::Packet(it)) if it.payload == "packet"));
-        assert_eq!([EARLY_READ, EARLY_LEAVE].map(|it| log.count(it)), [0, 0]);
+        assert_eq!(log.count(EARLY_LEAVE), 0);
     });
 }
 
@@ -147,41 +162,6 @@ fn messages_beyond_the_limit_are_counted_and_become_a_gap() {
             "{gaps:?}"
         );
     });
-}
-
-#[test]
-fn only_the_application_s_first_read_before_ready_warns() {
-    for reads_roster in [false, true] {
-        with_job(simulation(0), |world| {
-            let (log, node) = (Log::start(), world.node("job"));
-            let online = node
-                .roster::<()>("online")
-                .reconnect_window(secs(5))
-                .exclusive();
-            let roster = online.clone();
-            let _handles = world.on("job", async move |_| {
-                let streams = (
-                    roster.watch().await,
-                    roster.follow(["bob"]).await,
-                    roster.offline(secs(5)).await,
-                );
-                drop(tokio::time::timeout(secs(1), roster.try_track("bob", &(), 2)).await);
-                (roster.track("ann", &()).await.unwrap(), streams)
-            });
-            assert_eq!(log.count(EARLY_READ), 0);
-            world.on("job", async move |presence| {
-                for _ in 0..2 {
-                    if reads_roster {
-                        online.count().await.unwrap();
-                    } else {
-                        presence.get("motd").await.unwrap();
-                    }
-                }
-            });
-            value(world, "a", "motd");
-            assert_eq!(log.count(EARLY_READ), 1);
-        });
-    }
 }
 
 #[test]

@@ -6,3 +6,4 @@ mod offline_handler;
 mod seat_cost;
 mod seats;
 mod topics;
+mod waiting_calls;

@@ -103,7 +103,8 @@ impl Stage for World {
             linked,
             ready,
             paused,
-            presence: node.presence(),
+            // As in the core world, whose commands also reach a replica that is not ready.
+            presence: node.presence().before_ready(),
         })
     }
 

@@ -351,13 +351,13 @@ impl World {
         })
     }
 
-    /// Reads from a node without advancing time.
+    /// Reads from a node without advancing time, even if the node is not ready.
     ///
     /// # Panics
     /// If the commands do not complete immediately, as reads always do.
     #[track_caller]
     pub fn read<T>(&self, name: &str, commands: impl AsyncFnOnce(ClusterPresence) -> T) -> T {
-        let Some(result) = commands(self.presence(name)).now_or_never() else {
+        let Some(result) = commands(self.presence(name).before_ready()).now_or_never() else {
             panic!(
                 "the commands on {name} did not complete immediately: use `on` instead of `read`"
             );

@@ -149,7 +149,7 @@ fn an_old_deadline_removes_no_key_that_was_given_a_later_one() {
                 cluster.nodes[0]
                     .replica
                     .sadd(Owner::SHARED, b"k", &[b"early"], now),
-                Err(Error::TryAgain(TryAgain::NotReady))
+                Err(Error::TryAgain(TryAgain::StaleExpiry))
             );
             cluster.join(0);
         }
@@ -260,7 +260,7 @@ fn a_node_that_starts_alone_refuses_to_replace_a_key_that_absent_nodes_may_have_
             let replica = &mut cluster.nodes[0].replica;
             replica.sadd(Owner::SHARED, key, &[b"new"], now)
         };
-        let refusal = Err(Error::TryAgain(TryAgain::NotReady));
+        let refusal = Err(Error::TryAgain(TryAgain::StaleExpiry));
         assert_eq!(add(&mut cluster, b"k"), refusal);
 
         // Its own deadlines are not in doubt.

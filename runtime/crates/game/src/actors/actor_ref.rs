@@ -31,9 +31,11 @@ impl<A: Hosted> ActorRef<A> {
     }
 
     /// Returns the node that runs or last ran the actor according to the local replica, or `None`
-    /// if the actor does not exist.
+    /// if the actor does not exist. The node must be ready.
     pub fn node(&self) -> Option<NodeId> {
-        Some(self.actors.router.kind.claim(&self.id).ok()??.node)
+        let kind = &self.actors.router.kind;
+        kind.services.store.warn_unless_ready("ActorRef::node");
+        Some(kind.claim(&self.id).ok()??.node)
     }
 
     /// Sends a message and waits for the reply, retrying while the actor moves. The message is
@@ -105,7 +107,7 @@ impl<A: Hosted> ActorRef<A> {
     ///
     /// # Errors
     /// [`ActorError::NoSuchActor`] if the actor is not in the local replica,
-    /// [`ActorError::Invalid`] or [`ActorError::Node`].
+    /// [`ActorError::Invalid`], or [`ActorError::Node`], for example until the node is ready.
     pub fn tell<M>(&self, message: M) -> Result<(), ActorError>
     where
         A: Handler<M>,
@@ -139,6 +141,7 @@ impl<A: Hosted> ActorRef<A> {
     pub fn tell_by_name(&self, name: &str, message: &impl Serialize) -> Result<(), ActorError> {
         let Actors { router, cells, .. } = &self.actors;
         let request = ActorCall::Message(name).encode(&self.id, &encode(message)?);
+        router.kind.services.store.check_ready()?;
         forwarding::send(&router.kind, &cells.untyped(), &self.id, request)
     }
 

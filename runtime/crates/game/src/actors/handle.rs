@@ -279,9 +279,10 @@ impl<A: Hosted> Actors<A> {
         Matchmaking::for_actors(self.router.clone())
     }
 
-    /// Returns the matches of a pool, sorted by id, from the local replica.
+    /// Returns the matches of a pool, sorted by id, from the local replica. The node must be ready.
     pub fn list(&self, pool: impl AsRef<str>) -> Vec<Listed> {
         let kind = &self.router.kind;
+        kind.services.store.warn_unless_ready("Actors::list");
         let listed = |(free, id): (usize, String)| {
             Some(Listed {
                 node: kind.claim(&id).ok()??.node,
@@ -299,16 +300,19 @@ impl<A: Hosted> Actors<A> {
     }
 
     /// Returns the matches in which a player has a seat, taken or reserved, sorted by id. It reads
-    /// the local replica.
+    /// the local replica, so the node must be ready.
     pub fn matches_of(&self, player: impl AsRef<str>) -> Vec<ActorRef<A>> {
-        let ids = self.router.kind.seats_of(player.as_ref());
+        let kind = &self.router.kind;
+        kind.services.store.warn_unless_ready("Actors::matches_of");
+        let ids = kind.seats_of(player.as_ref());
         ids.into_iter().map(|id| self.get(id)).collect()
     }
 
     /// Returns the actors of this kind that were stopped because they kept panicking, sorted by id.
-    /// Their snapshots are kept for a week.
+    /// Their snapshots are kept for a week. The node must be ready.
     pub fn failed(&self) -> Vec<FailedActor> {
         let kind = &self.router.kind;
+        kind.services.store.warn_unless_ready("Actors::failed");
         let name = kind.display_name();
         let mut failed = failed::list(&kind.services);
         failed.retain(|actor| actor.kind == name);
@@ -335,6 +339,7 @@ impl<A: Hosted> Actors<A> {
     /// ```
     pub async fn restart(&self, id: impl AsRef<str>) -> Result<bool, ActorError> {
         let kind = &self.router.kind;
+        kind.services.store.wait_for_ready().await?;
         failed::restart(&kind.services, &kind.display_name(), id.as_ref()).await
     }
 
@@ -342,9 +347,10 @@ impl<A: Hosted> Actors<A> {
     /// if no failed actor has this id.
     ///
     /// # Errors
-    /// [`ActorError::Node`].
+    /// [`ActorError::Node`], for example until the node is ready.
     pub fn discard(&self, id: impl AsRef<str>) -> Result<bool, ActorError> {
         let kind = &self.router.kind;
+        kind.services.store.check_ready()?;
         failed::discard(&kind.services, &kind.display_name(), id.as_ref())
     }
 }

@@ -104,6 +104,8 @@ impl LeaderboardEntry {
 impl Leaderboard {
     #[doc(hidden)]
     pub async fn open(services: &Arc<NodeServices>, key: &str) -> Result<Self, Error> {
+        // Its reads are synchronous, and cannot fail.
+        services.store.wait_for_ready().await?;
         services.store.hlen(key)?;
         let index = services.shared_instance(key, OnceLock::new);
         // An asynchronous cell would pass its turn to a caller that may never be polled again.

@@ -97,9 +97,10 @@ impl Matchmaking {
     /// Returns a player's status, from the local replica.
     ///
     /// # Errors
-    /// [`ActorError::Invalid`] for the name, or [`ActorError::Node`].
+    /// [`ActorError::Invalid`] for the name, or [`ActorError::Node`], for example until the node is ready.
     pub fn status(&self, player: impl AsRef<str>) -> Result<MatchStatus, ActorError> {
         check_name("the player name", player.as_ref())?;
+        self.kind().services.store.check_ready()?;
         Ok(status::read(self.kind(), player.as_ref())?)
     }
 
@@ -110,11 +111,14 @@ impl Matchmaking {
     /// As [`status`](Self::status).
     pub fn follow(&self, player: impl AsRef<str>) -> Result<MatchStatuses, ActorError> {
         check_name("the player name", player.as_ref())?;
+        self.kind().services.store.check_ready()?;
         Ok(MatchStatuses::open(self.kind(), player.as_ref())?)
     }
 
-    /// Returns the result that a match has stored within the last hour, from the local replica.
+    /// Returns the result that a match has stored within the last hour, from the local replica. The node
+    /// must be ready.
     pub fn result(&self, id: impl AsRef<str>) -> Option<Value> {
+        (self.kind().services.store).warn_unless_ready("Matchmaking::result");
         status::result(self.kind(), id.as_ref())
     }
 
@@ -126,6 +130,7 @@ impl Matchmaking {
     pub async fn accept(&self, player: impl AsRef<str>) -> Result<bool, ActorError> {
         let player = player.as_ref();
         check_name("the player name", player)?;
+        self.kind().services.store.wait_for_ready().await?;
         let mut has_effect = false;
         for TicketEntry { ticket, pool, .. } in TicketEntry::all(self.kind(), player)? {
             has_effect |= self.answer(&pool, &ticket, player, true).await?;
@@ -146,6 +151,7 @@ impl Matchmaking {
         let player = player.as_ref();
         check_name("the player name", player)?;
         let kind = self.kind();
+        kind.services.store.wait_for_ready().await?;
         let listed = TicketEntry::all(kind, player)?;
         let mut unlisted = cancellation::open_tickets(kind, player)?;
         unlisted.retain(|(id, _)| listed.iter().all(|it| it.ticket != *id));

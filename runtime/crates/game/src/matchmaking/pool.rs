@@ -214,6 +214,7 @@ impl<A> Pool<A> {
     pub async fn submit(&self, ticket: Ticket) -> Result<Found, ActorError> {
         let kind = self.matchmaking.kind();
         let request = self.request(kind.services.unique_token(), ticket)?;
+        kind.services.store.wait_for_ready().await?;
         let submission = Submission::new(self.matchmaker(), request, None)?;
         let (mut sender, outcome) = oneshot::channel();
         submission.spawn(async move |submission| {
@@ -271,6 +272,7 @@ impl<A: Hosted> Pool<A> {
         check_party(std::slice::from_ref(&player), seats)?;
         check_name("the pool name", &self.name)?;
         let router = &self.matchmaking.router;
+        router.kind.services.store.wait_for_ready().await?;
         let matches = Actors::for_kind(Arc::clone(&router.kind)).timeout(router.timeout);
         let matchmaker = self.matchmaker();
         let mut backoff = RETRY_BACKOFF;

@@ -158,7 +158,7 @@ impl NodeServices {
     /// Returns the entries of all keys with a prefix. It reads all key names.
     pub(crate) fn entries_with_prefix(&self, prefix: &str) -> Result<Vec<Change>, Error> {
         let watch = self.store.watch_prefix_with_queue(prefix.as_bytes(), 1);
-        watch?.current()
+        watch?.current_before_ready()
     }
 
     /// Hands over all actors, then releases the lease so that other nodes need not wait for it to

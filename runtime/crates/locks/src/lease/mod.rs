@@ -134,7 +134,7 @@ impl Leases {
     /// first.
     pub async fn wait_until_ready(&self) -> bool {
         let mut backoff = RETRY_BACKOFF;
-        while !self.leaving.is_cancelled() && !self.store.is_ready() {
+        while !self.leaving.is_cancelled() && (!self.store.is_ready() || self.store.holds_calls()) {
             sleep(backoff.next_span()).await;
         }
         !self.leaving.is_cancelled()

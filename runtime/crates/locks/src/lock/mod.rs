@@ -99,6 +99,7 @@ impl Lock {
 
     #[doc(hidden)]
     pub async fn try_acquire(leases: &Arc<Leases>, name: &str) -> Result<Option<Self>, Error> {
+        leases.store.wait_for_ready().await?;
         Self::try_for(&mut Caller::new(), leases, name).await
     }
 

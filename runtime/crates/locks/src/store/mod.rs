@@ -23,7 +23,8 @@ pub use self::view::{View, Writer};
 
 /// A handle to the node's data and topics. Clones are cheap.
 ///
-/// Invariant: the inner handle is neither atomic nor acknowledged, so local commands never wait.
+/// Invariant: the inner handle is neither atomic nor acknowledged, and does not wait until the node is
+/// ready, so local commands never wait.
 #[derive(Debug, Clone)]
 pub struct Store(ClusterPresence);
 
@@ -49,7 +50,7 @@ macro_rules! getters {
 impl Store {
     /// Returns a store on the same node as a handle. Its entries are shared.
     pub fn new(presence: &ClusterPresence) -> Self {
-        Self(ClusterPresence::new(presence.shared()))
+        Self(ClusterPresence::new(presence.shared()).before_ready())
     }
 
     /// Returns a store whose entries are removed with this node.
@@ -67,6 +68,26 @@ impl Store {
     /// Returns a new handle for the application.
     pub fn application_handle(&self) -> ClusterPresence {
         ClusterPresence::new(self.0.shared())
+    }
+
+    /// Whether the application's calls still wait. That ends shortly after the replica is ready.
+    pub fn holds_calls(&self) -> bool {
+        self.0.shared().holds_calls()
+    }
+
+    /// Makes a call of the application wait until the node is ready, for at most `home_wait`.
+    pub async fn wait_for_ready(&self) -> Result<(), Error> {
+        self.0.shared().wait_for_ready().await
+    }
+
+    /// Refuses a synchronous call of the application until the node is ready.
+    pub fn check_ready(&self) -> Result<(), Error> {
+        self.0.shared().check_ready()
+    }
+
+    /// The same for a read that cannot fail, which is logged instead.
+    pub fn warn_unless_ready(&self, method: &str) {
+        self.0.shared().warn_unless_ready(method);
     }
 
     /// The cluster's time.

@@ -77,7 +77,12 @@ macro_rules! query {
 }
 
 impl Directory {
-    pub(super) fn new(store: DirectoryStore, me: NodeId, namespace: &str) -> Self {
+    #[cfg_attr(not(feature = "redis"), allow(irrefutable_let_patterns))]
+    pub(super) fn new(mut store: DirectoryStore, me: NodeId, namespace: &str) -> Self {
+        // A socket's own entries do not depend on the cluster's data, and are written at once.
+        if let DirectoryStore::Cluster(presence) = &mut store {
+            *presence = presence.before_ready();
+        }
         let (keys, node_rooms) = match &store {
             DirectoryStore::Cluster(presence) => (
                 NamespaceKeys::for_cluster(namespace),
@@ -175,6 +180,15 @@ impl Directory {
     }
 
     // ---- queries
+
+    /// Waits until the replica lists the other nodes' sockets, for at most `home_wait`.
+    pub(super) async fn wait_for_ready(&self) -> Result<(), Error> {
+        match &self.store {
+            DirectoryStore::Cluster(presence) => presence.shared().wait_for_ready().await,
+            #[cfg(feature = "redis")]
+            DirectoryStore::Redis(..) => Ok(()),
+        }
+    }
 
     /// The replica that lists the rooms of each node, or `None` with Redis.
     #[cfg_attr(not(feature = "redis"), allow(clippy::unnecessary_wraps))]

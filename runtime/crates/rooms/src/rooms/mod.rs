@@ -256,6 +256,7 @@ impl Rooms {
     /// # Errors
     /// [`Error::Closed`].
     pub async fn rooms_of(&self, socket: impl AsRef<str>) -> Result<Vec<String>, Error> {
+        self.namespace.directory.wait_for_ready().await?;
         self.namespace.directory.rooms_of(socket.as_ref()).await
     }
 
@@ -264,6 +265,7 @@ impl Rooms {
     /// # Errors
     /// [`Error::Closed`].
     pub async fn all_rooms(&self) -> Result<Vec<String>, Error> {
+        self.namespace.directory.wait_for_ready().await?;
         self.namespace.directory.all_rooms().await
     }
 
@@ -272,6 +274,7 @@ impl Rooms {
     /// # Errors
     /// [`Error::Closed`].
     pub async fn size(&self, room: impl AsRef<str>) -> Result<usize, Error> {
+        self.namespace.directory.wait_for_ready().await?;
         self.namespace.directory.size(room.as_ref()).await
     }
 
@@ -282,6 +285,7 @@ impl Rooms {
     /// [`Error::TooMany`] at the watch limit, [`Error::Closed`], or [`Error::Backend`] with the
     /// Redis backend, which does not support watches.
     pub async fn changes(&self) -> Result<RoomChanges, Error> {
+        self.namespace.directory.wait_for_ready().await?;
         RoomChanges::open(&self.namespace.directory).await
     }
 

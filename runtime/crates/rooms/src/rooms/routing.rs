@@ -80,9 +80,6 @@ impl Targets {
                 ..Self::none()
             });
         };
-        if kind != CommandKind::Packet {
-            presence.shared().check_early_read(b"");
-        }
         let routes = route(name);
         presence.shared().read(|state, _| {
             let listing = directory.listing(state, filter)?;

@@ -176,6 +176,7 @@ impl Selection {
     ) -> Result<Acks, RoomsError> {
         let packet = packet.into();
         self.source.namespace.check_packet(&packet)?;
+        self.wait_for_ready().await?;
         let targets = self.targets(CommandKind::Request)?;
         self.source
             .namespace
@@ -225,6 +226,7 @@ impl Selection {
         command: impl FnOnce(SocketFilter) -> RoomCommand,
     ) -> Result<(), RoomsError> {
         let command = command(self.filter.clone());
+        self.wait_for_ready().await?;
         let targets = self.targets(command.kind())?;
         self.source.namespace.execute(targets, command).await
     }
@@ -237,6 +239,7 @@ impl Selection {
         if self.local {
             return Ok(self.source.namespace.local_ids(&self.filter));
         }
+        self.wait_for_ready().await?;
         Ok(self
             .source
             .namespace
@@ -254,6 +257,14 @@ impl Selection {
     pub async fn fetch_sockets(self) -> Result<Vec<SocketInfo>, Error> {
         let namespace = Arc::clone(&self.source.namespace);
         namespace.directory.infos(&self.ids().await?).await
+    }
+
+    /// Waits until this node knows where the selected sockets are.
+    async fn wait_for_ready(&self) -> Result<(), Error> {
+        if self.local {
+            return Ok(());
+        }
+        self.source.namespace.directory.wait_for_ready().await
     }
 
     /// The other nodes that must receive the command.

@@ -1,0 +1,78 @@
+//! A roster's calls of several steps before the node is ready. The steps up to the write wait as
+//! one call, so that it keeps its place among the others, and sees the cluster's sessions and kicks.
+
+use futures::future::BoxFuture;
+use headcount_presence::ClusterPresence;
+use headcount_presence::Result;
+use headcount_presence::api::handle::Access;
+use headcount_presence::api::track::LocalTopic;
+
+use super::Roster;
+use super::login::WrittenLogin;
+
+impl<M> Roster<M> {
+    /// The node's handle, if calls must wait until the node is ready.
+    #[inline]
+    pub(super) fn early(&self) -> Option<&ClusterPresence> {
+        self.presence.cluster().filter(|it| it.is_early())
+    }
+
+    /// The same roster without `M`, which need not be `'static`.
+    #[cold]
+    pub(super) fn untyped(&self) -> Roster<()> {
+        let (presence, admission) = (self.presence.clone(), self.admission.clone());
+        let codec = &self.decoding.codec;
+        Roster {
+            options: self.options,
+            ..Roster::new(presence, admission, &self.services, codec, self.name())
+        }
+    }
+
+    /// Opens a stream once the node is ready.
+    pub(super) async fn open_stream<T: Send + 'static, F>(
+        &self,
+        open: impl FnOnce(LocalTopic) -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        let opening = open(self.presence.local_topic(self.name()).await?);
+        match self.early() {
+            Some(presence) => presence.when_ready(Access::Read, |_| opening).await,
+            None => opening.await,
+        }
+    }
+}
+
+impl Roster<()> {
+    pub(super) fn write_login_when_ready(
+        self,
+        presence: &ClusterPresence,
+        key: String,
+        meta: Vec<u8>,
+    ) -> BoxFuture<'static, Result<WrittenLogin>> {
+        presence.when_ready(Access::Write, async move |_| {
+            self.write_login(&key, &meta).await
+        })
+    }
+
+    pub(super) fn take_seat_when_ready(
+        self,
+        presence: &ClusterPresence,
+        key: String,
+        meta: Vec<u8>,
+        limit: usize,
+    ) -> BoxFuture<'static, Result<Option<WrittenLogin>>> {
+        presence.when_ready(Access::Write, async move |_| {
+            self.take_seat(&key, meta, limit).await
+        })
+    }
+
+    pub(super) fn kick_when_ready(
+        self,
+        presence: &ClusterPresence,
+        key: String,
+    ) -> BoxFuture<'static, Result<usize>> {
+        presence.when_ready(Access::Write, async move |_| self.kick(key).await)
+    }
+}
