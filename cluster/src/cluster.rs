@@ -5,6 +5,7 @@
 //! the [`Cluster`] aborts them without notifying peers, like a crash; [`Cluster::leave`] leaves
 //! gracefully.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::future::pending;
 use std::net::SocketAddr;
@@ -17,7 +18,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep_until};
 use tracing::{error, info, warn};
 
 use crate::config::ClusterConfig;
-use crate::core::{Core, LeaveOutcome};
+use crate::core::{Core, LeaveOutcome, OtherCluster, SeedCensus};
 use crate::counters::ClusterStats;
 use crate::error::{IncompatibleNode, StartError};
 use crate::event::ClusterEvent;
@@ -30,6 +31,7 @@ use crate::net::{Datagrams, Listener, World, listener};
 use crate::primitives::addr::canonical;
 use crate::primitives::clock::WallClock;
 use crate::primitives::id::Origin;
+use crate::primitives::identity::{ClusterId, ClusterIdentity};
 use crate::primitives::limits::{MAX_INCARNATIONS, WARN_INCARNATIONS};
 use crate::primitives::member::{GoneReason, Member, MemberDetails, MemberState};
 use crate::primitives::ports;
@@ -155,6 +157,36 @@ impl Cluster {
     /// empty if a seed responds, if this node is one, or if there are none.
     pub fn dead_seeds(&self) -> Vec<(String, String)> {
         self.hub.read(Core::dead_seeds)
+    }
+
+    /// Counts the seeds' machines that are present.
+    pub fn seed_census(&self) -> SeedCensus {
+        self.hub.read(Core::seed_census)
+    }
+
+    /// Returns the id of this node's cluster, once it belongs to one.
+    pub fn id(&self) -> Option<ClusterId> {
+        self.hub.read(Core::cluster_id)
+    }
+
+    /// Returns the clusters with the same name and keys that stay apart from this one.
+    pub fn other_clusters(&self) -> Vec<OtherCluster> {
+        self.hub.read(Core::other_clusters)
+    }
+
+    /// Returns the ids that [`merge`](Self::merge) accepts.
+    pub fn mergeable_ids(&self) -> BTreeSet<ClusterId> {
+        self.hub.read(Core::mergeable_ids)
+    }
+
+    /// Merges with a cluster that this node has recently met.
+    pub fn merge(&self, id: ClusterId) {
+        self.hub.drive(|core, _| core.merge(id));
+    }
+
+    /// See [`Core::establish_identity`].
+    pub fn establish_identity(&self, of_data: &ClusterIdentity) {
+        self.hub.drive(|core, _| core.establish_identity(of_data));
     }
 
     /// Returns the remembered Gone origins, oldest first. There are at most

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use crate::keyring::Keyring;
 use crate::primitives::id::{MAX_NODE_ID_BYTES, NodeId};
+use crate::primitives::identity::StoredIdentity;
 use crate::primitives::limits::{
     DEFAULT_BULK_BYTES, DEFAULT_CONTROL_BYTES, DEFAULT_FRAME_BYTES, DEFAULT_GRACE,
     DEFAULT_STREAM_BYTES, MAX_CLUSTER_NAME_BYTES, MAX_FRAME_BYTES, MAX_PORTS, MAX_SEEDS,
@@ -66,11 +67,13 @@ pub struct ClusterConfig {
     /// min. Default 10 s.
     pub join_timeout: Duration,
     /// Whether `start` fails when no seed is reached within `join_timeout`. Default false: the node
-    /// continues alone.
+    /// keeps trying.
     pub require_join: bool,
-    /// Whether a node without seeds first listens for a running cluster of an incompatible release,
-    /// which contacts it if it was that cluster's seed. Default false.
+    /// Whether a node without seeds first listens for a running cluster, which contacts it if it was
+    /// that cluster's seed. Default false.
     pub listens_before_start: bool,
+    /// The identity in the node's data file. Default: none.
+    pub stored_identity: StoredIdentity,
     /// The expected number of nodes. Default 0: unknown.
     pub cluster_size: usize,
     /// The nodes of which more than half must stay usable as home nodes when links break. Default:
@@ -123,6 +126,7 @@ impl ClusterConfig {
             join_timeout: Duration::from_secs(10),
             require_join: false,
             listens_before_start: false,
+            stored_identity: StoredIdentity::default(),
             cluster_size: 0,
             voters: BTreeSet::new(),
             zone: None,

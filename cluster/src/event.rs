@@ -8,8 +8,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use crate::core::FoundingObstacle;
 use crate::link::{Class, Link};
 use crate::primitives::id::Origin;
+use crate::primitives::identity::StoredIdentity;
 use crate::primitives::member::{GoneReason, Member};
 
 /// An event that the cluster reports to the layer above.
@@ -88,12 +90,18 @@ pub enum ClusterEvent {
     /// than `cluster_size` nodes are Up.
     Refused,
     /// No seed was reached within `join_timeout`, the seeds that were reached have gone, or this
-    /// node is the only seed. Unless it has found other peers, the node continues alone. It keeps
-    /// retrying. Emitted once.
+    /// node is the only seed. It keeps retrying. Emitted once.
     Alone {
         /// Each seed that was tried, with a description of why it was not reached.
         tried: Vec<(String, String)>,
+        /// Whether any seeds are configured.
+        has_seeds: bool,
     },
+    /// Why this node must not start a cluster, replacing the previous reason. There is none at first.
+    /// Emitted until the node is [marked as ready](crate::Cluster::mark_ready).
+    Founding(Option<FoundingObstacle>),
+    /// The cluster's identity, which a node with a data file stores. It only grows.
+    Identified(StoredIdentity),
     /// This node has compared its clock with its peers' clocks, and has corrected it. Reported
     /// once.
     ClockCompared,

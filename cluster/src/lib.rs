@@ -25,7 +25,7 @@ pub mod primitives;
 
 pub use cluster::Cluster;
 pub use config::{ClusterConfig, ConfigError};
-pub use core::LeaveOutcome;
+pub use core::{FoundingObstacle, LeaveOutcome, OtherCluster, SeedCensus};
 pub use counters::ClusterStats;
 pub use error::StartError;
 pub use event::ClusterEvent;
@@ -38,6 +38,7 @@ pub use primitives::clock::{
     ClockAhead, ClusterClock, Hlc, HlcClock, SystemClock, WallClock, WallMs,
 };
 pub use primitives::id::{Incarnation, InvalidNodeId, NodeId, Origin};
+pub use primitives::identity::{ClusterId, ClusterIdentity, StoredIdentity};
 pub use primitives::member::{GoneReason, Member, MemberDetails, MemberState};
 pub use primitives::rendezvous::home;
 

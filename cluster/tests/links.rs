@@ -11,7 +11,8 @@ use bytes::Bytes;
 use cluster_harness::wait::until;
 use headcount_cluster::link::frame::{self, ControlFrame};
 use headcount_cluster::link::handshake::{
-    GoneNotice, Hello, HelloReply, Intent, PREFIX_BYTES, decode_prefix, decode_reply, encode,
+    Affiliation, GoneNotice, Hello, HelloReply, Intent, PREFIX_BYTES, decode_prefix, decode_reply,
+    encode,
 };
 use headcount_cluster::primitives::limits::{MAX_PENDING_HANDSHAKES, MAX_QUEUED_EVENTS};
 use headcount_cluster::{Class, ClusterEvent, Incarnation, Link, LinkSendError, Member, NodeId};
@@ -217,6 +218,7 @@ fn hello(intent: Intent, notice: Option<GoneNotice>) -> Hello {
         expected: None,
         notice,
         is_ready: true,
+        affiliation: Affiliation::default(),
     }
 }
 

@@ -14,7 +14,7 @@ use cluster_harness::cut::{
     DUAL_STACK_NAME, IPV6_ONLY_NAME, MULTI_HOST_NAME, SLOW_LOOKUP, SLOW_NAME, Switch,
 };
 use cluster_harness::wait::until;
-use headcount_cluster::link::handshake::{GoneNotice, Hello, Intent, Refusal, encode};
+use headcount_cluster::link::handshake::{Affiliation, GoneNotice, Hello, Intent, Refusal, encode};
 use headcount_cluster::{
     Class, Cluster, ClusterConfig, ClusterEvent, GoneReason, Incarnation, Member, MemberState,
     NodeId,
@@ -109,7 +109,7 @@ fn a_dead_seed_is_retried_and_found_when_it_starts() {
             early.next_event().await,
             ClusterEvent::SeedsTried { accepted: 0 }
         ));
-        let ClusterEvent::Alone { tried } = early.next_event().await else {
+        let ClusterEvent::Alone { tried, .. } = early.next_event().await else {
             panic!("it is alone");
         };
         assert_eq!(tried.len(), 1);
@@ -223,7 +223,7 @@ fn a_seed_name_with_several_addresses_is_waited_for() {
             alone.next_event().await,
             ClusterEvent::SeedsTried { accepted: 0 }
         ));
-        let ClusterEvent::Alone { tried } = alone.next_event().await else {
+        let ClusterEvent::Alone { tried, .. } = alone.next_event().await else {
             panic!("it is alone")
         };
         assert!(!tried[0].1.contains("itself"), "{tried:?}");
@@ -253,7 +253,7 @@ fn a_dual_stack_name_of_the_node_is_recognised_as_itself() {
             alone.next_event().await,
             ClusterEvent::SeedsTried { accepted: 0 }
         ));
-        let ClusterEvent::Alone { tried } = alone.next_event().await else {
+        let ClusterEvent::Alone { tried, .. } = alone.next_event().await else {
             panic!("it is alone")
         };
         assert!(tried[0].1.contains("itself"), "{tried:?}");
@@ -268,7 +268,7 @@ fn a_seed_with_only_another_address_family_is_reported() {
         let mut alone = Node::start_with_switch(&Switch::default(), config).await;
         let tried = alone
             .until("it is alone", |event| match event {
-                ClusterEvent::Alone { tried } => Some(tried.clone()),
+                ClusterEvent::Alone { tried, .. } => Some(tried.clone()),
                 _ => None,
             })
             .await;
@@ -630,6 +630,7 @@ fn a_node_declared_gone_takes_an_incarnation_above_the_highest_known() {
             expected: Some(me.node.clone()),
             notice: Some(GoneNotice::new(&me, Some(highest))),
             is_ready: true,
+            affiliation: Affiliation::default(),
         };
         let mut stream = TcpStream::connect(a.addr()).await.unwrap();
         stream.write_all(&encode(&hello)).await.unwrap();

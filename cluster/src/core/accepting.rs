@@ -2,9 +2,11 @@
 
 use tracing::info;
 
+use super::identity::Screening;
 use super::{Core, Phase};
+use crate::event::ClusterEvent;
 use crate::link::handshake::{
-    DialerInfo, GoneNotice, Hello, HelloReply, Intent, Refusal, check_hello,
+    DialerInfo, GoneNotice, Hello, HelloReply, Intent, Refusal, check_configuration, check_hello,
 };
 use crate::primitives::limits::MAX_INCARNATIONS;
 use crate::primitives::member::{Member, MemberState};
@@ -15,6 +17,22 @@ impl Core {
     pub fn handle_hello(&mut self, hello: &Hello, version: u16) -> HelloReply {
         self.crash_detection.cancel(hello.member.origin());
         let me = self.me.clone();
+        // This comes before the checks of names, which another cluster may use too.
+        if is_seed_probe(hello) && check_configuration(&self.config, hello).is_ok() {
+            match self.screen_dialer(hello) {
+                Screening::Pass => {}
+                Screening::Retry => {
+                    self.emit(ClusterEvent::StrangerIgnored);
+                    return HelloReply::Refused(Refusal::Unready);
+                }
+                Screening::Unrelated => {
+                    return HelloReply::Unrelated {
+                        member: me,
+                        affiliation: self.affiliation(),
+                    };
+                }
+            }
+        }
         let notice = hello
             .notice
             .filter(|notice| notice.incarnation == me.incarnation);
@@ -44,12 +62,18 @@ impl Core {
                     self.introductions.introduce(hello.member.origin());
                 }
                 if hello.is_ready {
+                    let is_news = !self.is_ready() && !self.is_in_cluster(&hello.member);
+                    if is_news && !hello.member.node.is_tool() {
+                        // It has the data, and needs time to become a member.
+                        self.emit(ClusterEvent::StrangerIgnored);
+                    }
                     self.record_ready_node(&hello.member);
                 }
                 HelloReply::Accepted {
                     member: me,
                     version,
-                    is_ready: self.compatibility.is_ready,
+                    is_ready: self.is_ready(),
+                    affiliation: self.affiliation(),
                 }
             }
             Err(refusal) => {

@@ -244,7 +244,7 @@ impl Core {
         check.stage = match result {
             DialResult::PortClosed(_) => Stage::Probing(probes),
             DialResult::Unreachable(_) => Stage::AwaitingRedial,
-            DialResult::Accepted { .. } | DialResult::Refused(_) => {
+            DialResult::Accepted { .. } | DialResult::Unrelated { .. } | DialResult::Refused(_) => {
                 return self.crash_detection.cancel(origin);
             }
         };

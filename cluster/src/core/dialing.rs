@@ -15,7 +15,7 @@ use tracing::{debug, warn};
 
 use super::{Core, Output, Phase, Timer};
 use crate::link::Link;
-use crate::link::handshake::{GoneNotice, Hello, HelloReply, Intent, Refusal};
+use crate::link::handshake::{Affiliation, GoneNotice, Hello, HelloReply, Intent, Refusal};
 use crate::primitives::backoff::Backoff;
 use crate::primitives::id::{NodeId, Origin};
 use crate::primitives::member::Member;
@@ -42,6 +42,15 @@ pub enum DialResult {
         version: u16,
         /// Whether the remote node is ready.
         is_ready: bool,
+        /// The cluster to which it belongs.
+        affiliation: Affiliation,
+    },
+    /// The remote node has answered a seed probe, and does not count this one to its cluster.
+    Unrelated {
+        /// The remote node.
+        member: Member,
+        /// The cluster to which it belongs.
+        affiliation: Affiliation,
     },
     /// The remote node refused this one.
     Refused(Refusal),
@@ -58,10 +67,19 @@ impl From<HelloReply> for DialResult {
                 member,
                 version,
                 is_ready,
+                affiliation,
             } => Self::Accepted {
                 member,
                 version,
                 is_ready,
+                affiliation,
+            },
+            HelloReply::Unrelated {
+                member,
+                affiliation,
+            } => Self::Unrelated {
+                member,
+                affiliation,
             },
             HelloReply::Refused(refusal) => Self::Refused(refusal),
         }
@@ -136,7 +154,8 @@ impl Core {
             intent,
             expected,
             notice,
-            is_ready: self.compatibility.is_ready,
+            is_ready: self.is_ready(),
+            affiliation: self.affiliation(),
         };
         self.last_dial += 1;
         let number = self.last_dial;
@@ -169,6 +188,9 @@ impl Core {
             to,
             identity,
         } = self.dials.remove(&number)?;
+        if matches!(purpose, DialPurpose::Probe(_)) {
+            self.screen_answer(&result);
+        }
         self.record_dialed_node(to, &result);
         match purpose {
             DialPurpose::Probe(seed) if self.wins_name_conflict(to, &result) => {
@@ -244,7 +266,8 @@ impl Core {
                 }
                 return link;
             }
-            DialResult::Accepted { member: peer, .. } => {
+            DialResult::Accepted { member: peer, .. }
+            | DialResult::Unrelated { member: peer, .. } => {
                 Refusal::NotYou { actual: peer.node }.to_string()
             }
             DialResult::Refused(refusal) => {

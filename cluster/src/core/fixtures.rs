@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{Core, DialResult, Output};
 use crate::config::ClusterConfig;
-use crate::link::handshake::{Intent, PROTOCOL_MAX};
+use crate::link::handshake::{Affiliation, Intent, PROTOCOL_MAX};
 use crate::primitives::clock::WallMs;
 use crate::primitives::id::{Incarnation, NodeId};
 use crate::primitives::member::Member;
@@ -76,6 +76,7 @@ pub(super) fn accepted_by(member: Member) -> DialResult {
         member,
         version: PROTOCOL_MAX,
         is_ready: true,
+        affiliation: Affiliation::default(),
     }
 }
 

@@ -6,13 +6,13 @@
 //! remembers as Gone, those that accepted gossip has listed, and those that were introduced. Any
 //! other is a *stranger*.
 //!
-//! A stranger is introduced by its seed probe, because `seeds` is how an operator says which nodes
-//! belong together, or by a message that names an incarnation which this node knows.
+//! A stranger is introduced by a seed probe that passes the check of its [identity](super::identity),
+//! or by a message that names an incarnation which this node knows.
 //!
 //! A restarted seed is a stranger too. It refuses the survivors' gossip, which makes them probe
 //! their seeds at once, and it delays starting a cluster of its own until they have. A restarted node
 //! that no seed answers could never be introduced, so it accepts the nodes that look for its name at
-//! its address.
+//! its address, unless its identity is not theirs.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -49,6 +49,10 @@ impl Introductions {
         self.introduced.push_back(origin);
     }
 
+    pub(super) fn revoke(&mut self, origin: Origin) {
+        self.introduced.retain(|it| *it != origin);
+    }
+
     pub(super) fn handle_round(&mut self, heartbeats: &[(Origin, u64)]) {
         self.in_gossip.clear();
         self.in_gossip
@@ -62,12 +66,11 @@ impl Core {
     /// not seen. If not, the shell drops the message and sends `from` a refusal.
     pub fn accepts_gossip(&mut self, from: SocketAddr, listed: &[Member]) -> bool {
         let is_predecessor = |it: &Member| it.node == self.me.node && it.addr == self.me.addr;
-        if listed.iter().any(|it| self.knows(it))
-            || self.has_no_way_to_join() && listed.iter().any(is_predecessor)
-        {
+        let is_lost = self.identity.own().is_empty() && self.has_no_way_to_join();
+        if listed.iter().any(|it| self.knows(it)) || is_lost && listed.iter().any(is_predecessor) {
             return true;
         }
-        if self.since_start() < self.config.join_timeout {
+        if self.since_start() < self.config.join_timeout && !self.identity.is_unrelated_at(from) {
             self.emit(ClusterEvent::StrangerIgnored);
         }
         // A node that has reincarnated lists only its new incarnation. It still knows this node,
@@ -87,7 +90,9 @@ impl Core {
 
     /// Whether the sender of a hello that is not a seed probe belongs to this cluster.
     pub(super) fn accepts_dialer(&self, hello: &Hello) -> bool {
-        self.knows(&hello.member) || self.has_no_way_to_join()
+        let is_foreign = (self.identity.own()).conflicts_with(&hello.affiliation.identity);
+        self.is_in_cluster(&hello.member)
+            || !is_foreign && (self.knows(&hello.member) || self.has_no_way_to_join())
     }
 
     fn log_stranger(&mut self, addr: SocketAddr) {
@@ -103,9 +108,14 @@ impl Core {
     fn knows(&self, member: &Member) -> bool {
         let origin = member.origin();
         origin == self.me.origin()
-            || self.membership.state(member).is_some()
-            || self.introductions.in_gossip.contains(&origin)
+            || self.is_in_cluster(member)
             || self.introductions.introduced.contains(&origin)
+    }
+
+    /// Whether this incarnation is or was a member, or gossip lists it.
+    pub(super) fn is_in_cluster(&self, member: &Member) -> bool {
+        self.membership.state(member).is_some()
+            || self.introductions.in_gossip.contains(&member.origin())
     }
 }
 
@@ -118,7 +128,7 @@ mod tests {
     use crate::config::ClusterConfig;
     use crate::core::DialResult;
     use crate::core::fixtures::accepted_by;
-    use crate::link::handshake::{HelloReply, Intent, PROTOCOL_MAX, Refusal};
+    use crate::link::handshake::{Affiliation, HelloReply, Intent, PROTOCOL_MAX, Refusal};
     use crate::primitives::clock::WallMs;
     use crate::primitives::id::{Incarnation, NodeId};
     use crate::primitives::member::GoneReason;
@@ -164,10 +174,12 @@ mod tests {
             expected: (!is_probe).then(|| core.me.node.clone()),
             notice: None,
             is_ready: true,
+            affiliation: Affiliation::default(),
         };
         match core.handle_hello(&hello, PROTOCOL_MAX) {
             HelloReply::Accepted { .. } => None,
             HelloReply::Refused(refusal) => Some(refusal),
+            HelloReply::Unrelated { .. } => unreachable!("it has no seeds to compare"),
         }
     }
 

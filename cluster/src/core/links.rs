@@ -134,6 +134,9 @@ impl Core {
             self.outputs.push_back(Output::GossipWith(peer.addr));
         }
         self.new_links += 1;
+        self.identity.record_related(peer);
+        self.send_identity(&link);
+        self.report_founding_obstacle();
         self.check_link(&peer.node, link.number());
         self.update_checks_for_link(&link);
         Some(link)

@@ -14,6 +14,8 @@
 //! # Layout
 //! - [`membership`]: Up, Down and Gone; `fence`: the incarnations that may not return
 //! - `seeds`: joining and merging through seeds; `seed_addrs`: which of their addresses are probed
+//! - `founding`: whether a node may start a cluster
+//! - `identity`: which cluster a new node joins, and when two merge
 //! - `introductions`: which nodes belong to this cluster; `incompatible_nodes`: those of a release that
 //!   is too old or too new
 //! - `dialing`: outbound connections, and which node of a pair dials; `accepting`: inbound
@@ -36,6 +38,8 @@ mod dialing;
 mod fence;
 #[cfg(test)]
 mod fixtures;
+mod founding;
+mod identity;
 mod incompatible_nodes;
 mod introductions;
 mod isolation;
@@ -50,6 +54,8 @@ mod seed_addrs;
 mod seeds;
 mod stalls;
 pub mod tcp_fallback;
+#[cfg(test)]
+mod test_network;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -65,6 +71,10 @@ use self::clock_sync::ClockSync;
 use self::crash_detection::CrashDetection;
 pub use self::dialing::DialResult;
 use self::dialing::{Dialer, PendingDial};
+use self::founding::Founding;
+pub use self::founding::FoundingObstacle;
+use self::identity::Identity;
+pub use self::identity::OtherCluster;
 use self::incompatible_nodes::Compatibility;
 use self::introductions::Introductions;
 use self::isolation::Isolation;
@@ -74,6 +84,7 @@ use self::links::ActiveLink;
 use self::log::{Level, MembershipLog};
 use self::membership::{LiveNode, Membership, MembershipEvent};
 use self::reachability::Reachability;
+pub use self::seeds::SeedCensus;
 use self::seeds::Seeds;
 use self::stalls::Stalls;
 use crate::config::ClusterConfig;
@@ -161,7 +172,7 @@ enum Timer {
     Leave,
     /// Probe the members that may have crashed.
     CrashChecks,
-    /// Complete the start of a node without seeds, unless it has met an incompatible node.
+    /// End the time for which a node without seeds listens for a running cluster.
     EndListening,
     /// Stop, if this node has met an incompatible node and still no ready one.
     StopIfIncompatible,
@@ -194,6 +205,8 @@ pub struct Core {
     /// Incarnations with a Gone notice in progress.
     notices: BTreeSet<Origin>,
     seeds: Seeds,
+    founding: Founding,
+    identity: Identity,
     introductions: Introductions,
     compatibility: Compatibility,
     /// This node must take an incarnation above this one.
@@ -240,6 +253,8 @@ impl Core {
             dialers: BTreeMap::new(),
             notices: BTreeSet::new(),
             seeds: Seeds::new(&config.seeds),
+            founding: Founding::default(),
+            identity: Identity::new(&config),
             introductions: Introductions::default(),
             compatibility: Compatibility::default(),
             reincarnate_above: None,
@@ -328,7 +343,7 @@ impl Core {
                 Timer::Reincarnate => self.reincarnate_if_requested(),
                 Timer::Leave => {}
                 Timer::CrashChecks => self.advance_checks(),
-                Timer::EndListening => self.end_listening(),
+                Timer::EndListening => self.handle_listening_timeout(),
                 Timer::StopIfIncompatible => self.stop_if_incompatible(),
             }
         }
@@ -345,6 +360,8 @@ impl Core {
         self.sync_dialers();
         self.update_reachability();
         self.detect_mismatched_nodes();
+        self.review_contacts();
+        self.report_founding_obstacle();
         self.detect_clock_step(wall);
         self.sync_clock();
         let unnotified: Vec<Member> = self.membership.unnotified().cloned().collect();
@@ -433,6 +450,7 @@ impl Core {
                     self.handle_member_down(member, advice);
                 }
                 MembershipEvent::Crashed(member) => {
+                    self.founding.record_crash(&member);
                     self.emit(ClusterEvent::MemberCrashed(member.origin()));
                     let advice = "Its port refuses connections, so its process has probably \
                                   exited: restart it, or else check the firewalls";

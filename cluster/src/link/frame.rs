@@ -9,7 +9,9 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::primitives::clock::{ClockStatus, Correction, WallMs};
+use crate::primitives::codec;
 use crate::primitives::id::Origin;
+use crate::primitives::identity::ClusterIdentity;
 
 /// The traffic class of a frame. Order is preserved within a class, but not between classes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -67,6 +69,8 @@ pub enum ControlFrame {
         /// The request's number.
         check: u64,
     },
+    /// The identity of the sender's cluster, on a new link and whenever it changes.
+    Identity(ClusterIdentity),
 }
 
 impl ControlFrame {
@@ -88,6 +92,7 @@ impl ControlFrame {
                     .concat()
                     .into()
             }
+            Self::Identity(identity) => [&[9], &codec::encode(identity)[..]].concat().into(),
             Self::Pong {
                 ping,
                 wall,
@@ -125,6 +130,7 @@ impl ControlFrame {
                 let member = Origin(member);
                 Ok(Self::CheckConfirmed { member, check })
             }
+            [9, ids @ ..] if let Ok(identity) = codec::decode(ids) => Ok(Self::Identity(identity)),
             other => Err(FrameError::UnknownControl {
                 first_byte: other.first().copied(),
                 bytes: other.len(),
@@ -376,7 +382,7 @@ mod tests {
         ));
     }
 
-    fn control_frames() -> [ControlFrame; 8] {
+    fn control_frames() -> [ControlFrame; 9] {
         let member = Origin(3);
         [
             ControlFrame::Heartbeat,
@@ -394,6 +400,7 @@ mod tests {
             ControlFrame::Gossip(Bytes::from_static(b"digest")),
             ControlFrame::CheckRequest { member, check: 4 },
             ControlFrame::CheckConfirmed { member, check: 4 },
+            ControlFrame::Identity(["1f".parse().unwrap()].into_iter().collect()),
         ]
     }
 

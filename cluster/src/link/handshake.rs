@@ -15,10 +15,12 @@ use serde::{Deserialize, Serialize};
 use crate::config::ClusterConfig;
 use crate::primitives::codec;
 use crate::primitives::id::{Incarnation, NodeId};
+use crate::primitives::identity::ClusterIdentity;
 use crate::primitives::limits::{
     MAX_CLUSTER_NAME_BYTES, MAX_HANDSHAKE_BYTES, MAX_INCARNATIONS, MAX_SHARED_SETTINGS,
 };
 use crate::primitives::member::Member;
+use crate::primitives::seed_digest::SeedDigest;
 
 /// The oldest link protocol version that this build supports. Clients have their own
 /// [versions](super::client_handshake::VERSIONS).
@@ -85,6 +87,22 @@ pub struct Hello {
     pub notice: Option<GoneNotice>,
     /// Whether the dialer is ready, that is, has its cluster's data.
     pub is_ready: bool,
+    /// The cluster to which the dialer belongs.
+    pub affiliation: Affiliation,
+}
+
+/// The evidence of which cluster a node belongs to, among those with the same name and keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Affiliation {
+    /// Its cluster's identity, which a new node lacks.
+    pub identity: ClusterIdentity,
+    /// Its seeds.
+    pub seeds: SeedDigest,
+    /// Whether its data file was written with other seeds. The new ones may be those of another
+    /// cluster, so they justify no merge.
+    pub has_new_seeds: bool,
+    /// Whether most of its seeds lead to new nodes with other seeds, which should then accept it.
+    pub insists: bool,
 }
 
 /// A notice that the sender no longer accepts an incarnation, because it is Gone or a higher one of
@@ -119,9 +137,19 @@ pub enum HelloReply {
         version: u16,
         /// Whether the acceptor is ready, that is, has its cluster's data.
         is_ready: bool,
+        /// The cluster to which the acceptor belongs.
+        affiliation: Affiliation,
     },
     /// The dialer is refused, and the acceptor closes the connection.
     Refused(Refusal),
+    /// The dialer of a seed probe has another identity, or has none and other seeds. The acceptor
+    /// closes the connection.
+    Unrelated {
+        /// The acceptor.
+        member: Member,
+        /// The cluster to which the acceptor belongs.
+        affiliation: Affiliation,
+    },
 }
 
 /// Why a node was refused. Its `Display` is for the operator of the refused node.
@@ -253,13 +281,7 @@ pub fn check_hello(
     known: &DialerInfo,
 ) -> Result<(), Refusal> {
     let dialer = &hello.member;
-    if hello.cluster != config.cluster {
-        return Err(Refusal::OtherCluster {
-            theirs: config.cluster.clone(),
-            ours: hello.cluster.clone(),
-        });
-    }
-    check_settings(&config.alike, &hello.shared_settings)?;
+    check_configuration(config, hello)?;
     if let Some(expected) = &hello.expected
         && *expected != me.node
     {
@@ -297,6 +319,20 @@ pub fn check_hello(
         return Err(Refusal::Unready);
     }
     Ok(())
+}
+
+/// The first checks of [`check_hello`], which compare the cluster's name and the shared settings.
+///
+/// # Errors
+/// The [`Refusal`] to answer with.
+pub fn check_configuration(config: &ClusterConfig, hello: &Hello) -> Result<(), Refusal> {
+    if hello.cluster != config.cluster {
+        return Err(Refusal::OtherCluster {
+            theirs: config.cluster.clone(),
+            ours: hello.cluster.clone(),
+        });
+    }
+    check_settings(&config.alike, &hello.shared_settings)
 }
 
 fn check_settings(
@@ -480,6 +516,7 @@ mod tests {
             expected: None,
             notice: None,
             is_ready: false,
+            affiliation: Affiliation::default(),
         }
     }
 
@@ -667,9 +704,19 @@ mod tests {
                 highest: Incarnation(u64::MAX),
             }),
             is_ready: true,
+            affiliation: Affiliation {
+                identity: (0..100)
+                    .map(|n| format!("{:x}", u64::MAX - n).parse().unwrap())
+                    .collect(),
+                seeds: SeedDigest::new(
+                    &["seeds:1".to_owned()],
+                    [(1..100).map(|port| member("n", 1, port).addr)],
+                ),
+                ..Affiliation::default()
+            },
         };
         let bytes = encode(&longest);
-        assert!(bytes.len() < MAX_HANDSHAKE_BYTES / 2);
+        assert!(bytes.len() < MAX_HANDSHAKE_BYTES / 4 * 3);
         let (prefix, body) = bytes.split_first_chunk::<PREFIX_BYTES>().unwrap();
         assert_eq!(decode_prefix(prefix), Ok((Versions::OURS, body.len())));
         assert_eq!(decode_hello(body), Ok(longest));
@@ -721,6 +768,7 @@ mod tests {
                 member,
                 version: PROTOCOL_MAX,
                 is_ready: true,
+                affiliation: Affiliation::default(),
             }),
         ]
     }

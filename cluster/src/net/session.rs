@@ -154,6 +154,9 @@ async fn deliver(
                 ControlFrame::CheckConfirmed { member, check } => {
                     hub.drive(|core, now| core.handle_check_confirmed(now, link, member, check));
                 }
+                ControlFrame::Identity(identity) => {
+                    hub.drive(|core, _| core.handle_identity(&identity));
+                }
                 ControlFrame::Leave => return Ok(true),
                 ControlFrame::LeaveAck => {
                     link.mark_leave_acked();

@@ -31,7 +31,7 @@ const WIRE_SEPARATOR: &str = "..";
 const WIRE_HASH_DIGITS: usize = 10;
 
 /// Low bits of an incarnation that are random, so that a clock set back cannot repeat one.
-const RANDOM_BITS: u32 = 20;
+pub(super) const RANDOM_BITS: u32 = 20;
 
 /// The stable name of a node: 1 to [`MAX_NODE_ID_BYTES`] bytes of `A-Z a-z 0-9 . _ : -`.
 ///

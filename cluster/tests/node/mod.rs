@@ -99,7 +99,11 @@ impl Node {
     pub(crate) async fn next_event(&mut self) -> ClusterEvent {
         let what = format!("event of {:?}", self.cluster.me());
         self.until(&what, |event| {
-            (!matches!(event, ClusterEvent::ClockCompared)).then_some(event)
+            let is_incidental = matches!(
+                event,
+                ClusterEvent::ClockCompared | ClusterEvent::Founding(_)
+            );
+            (!is_incidental).then_some(event)
         })
         .await
     }

@@ -404,6 +404,8 @@ impl PresenceActor {
             | ClusterEvent::ClockJumped
             | ClusterEvent::StrangerIgnored
             | ClusterEvent::Refused
+            | ClusterEvent::Founding(_)
+            | ClusterEvent::Identified(_)
             | ClusterEvent::Alone { .. } => {}
         }
     }

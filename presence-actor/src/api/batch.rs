@@ -20,7 +20,7 @@ use crate::internal::{
     KeyDump, ListEdit, Loaded, MessageListener, NotificationFlags, PrimaryStatus, SetExpiry,
     StreamId, StreamTrim, StreamView, SubscriptionId, Table, WriteMark,
 };
-use crate::protocol::{Confirmation, QuorumShortfall, RoundStart, State};
+use crate::protocol::{Confirmation, RoundStart, StartupWait, State};
 use crate::pubsub::direct::{DirectMessage, Route, SendOutcome};
 use crate::pubsub::{Delivery, SubscriptionKind};
 use crate::{Limits, Owner, Result, Stats, Type};
@@ -131,7 +131,7 @@ impl<S: Deref<Target = State>> Locked<S> {
         memory_bytes() -> usize;
         check_memory() -> Result<()>;
         is_disk_failing() -> bool;
-        quorum_shortfall() -> Option<QuorumShortfall>;
+        startup_wait() -> Option<StartupWait>;
         primary() -> Option<&NodeId>;
         is_primary() -> bool;
         view_changes() -> u64;

@@ -9,7 +9,7 @@ use super::consensus::Shortfall;
 use super::monitoring::notices::MemoryPressure;
 use super::replication::lag::Lag;
 use super::replication::readiness::ReadyBy;
-use super::replication::startup_quorum::QuorumShortfall;
+use super::replication::startup_wait::StartupWait;
 use crate::telemetry::health::SlowCause;
 
 /// The events that the shell has yet to poll.
@@ -98,8 +98,8 @@ pub enum StateEvent {
         /// The nodes that it has not contacted.
         waiting_for: Vec<NodeId>,
     },
-    /// This node is not ready because it lacks its startup quorum.
-    AwaitingStartupQuorum(QuorumShortfall),
+    /// This node is not ready because it needs other nodes or an operator.
+    Waiting(StartupWait),
     /// These persistent nodes have been absent for some seconds. Empty when all have returned.
     PersistentNodesAbsent(Vec<NodeId>),
     /// Expired keys are not removed, because these nodes are absent and fewer than half are Up.

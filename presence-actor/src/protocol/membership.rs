@@ -55,7 +55,12 @@ impl State {
             ClusterEvent::ClockJumped => self.discard_held_leases(now),
             ClusterEvent::StrangerIgnored => self.handle_stranger_ignored(),
             ClusterEvent::Refused => self.handle_refused(),
-            ClusterEvent::Alone { tried } => self.handle_alone(tried.clone()),
+            ClusterEvent::Alone { tried, has_seeds } => {
+                self.readiness.is_seedless = !has_seeds;
+                self.handle_alone(tried.clone());
+            }
+            ClusterEvent::Founding(obstacle) => self.handle_founding_obstacle(obstacle.clone()),
+            ClusterEvent::Identified(identity) => self.handle_identified(identity, now),
             ClusterEvent::Frame { .. }
             | ClusterEvent::LinkWritable { .. }
             | ClusterEvent::Incompatible

@@ -58,6 +58,7 @@ use self::replication::pulls::Pulls;
 use self::replication::readiness::Readiness;
 use self::replication::snapshot_load::SnapshotLoader;
 pub use self::replication::startup_quorum::QuorumShortfall;
+pub use self::replication::startup_wait::StartupWait;
 pub use self::replication::write_mark::WriteMark;
 use self::returning_nodes::ReturningNodes;
 pub use self::tools::{Access, Outage};

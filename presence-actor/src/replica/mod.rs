@@ -11,6 +11,7 @@
 pub mod checks;
 pub(crate) mod commands;
 mod compaction;
+mod identity;
 pub(crate) mod merging;
 pub(crate) mod origin;
 mod persistent_nodes;

@@ -68,7 +68,7 @@ impl Replica {
                 .any(|entry| entry.tag.origin == self.me)
         };
         if !self.registry_field(node.as_str()).is_some_and(is_mine) {
-            self.set_registry_field(node.as_str(), now);
+            self.set_reserved_field(PERSISTENT_NODES_KEY, node.as_str(), now);
         }
     }
 
@@ -84,7 +84,7 @@ impl Replica {
     pub(crate) fn forget_persistent(&mut self, node: &NodeId, now: WallMs) -> bool {
         let is_registered = !self.closed && self.registry_field(node.as_str()).is_some();
         if is_registered {
-            self.set_registry_field(LAST_FORGET_FIELD, now);
+            self.set_reserved_field(PERSISTENT_NODES_KEY, LAST_FORGET_FIELD, now);
             self.unregister_persistent(node, now);
         }
         is_registered
@@ -100,15 +100,20 @@ impl Replica {
     }
 
     fn registry_field(&self, field: &str) -> Option<&Register> {
+        self.reserved_field(PERSISTENT_NODES_KEY, field)
+    }
+
+    pub(super) fn reserved_field(&self, key: &[u8], field: &str) -> Option<&Register> {
         self.keyspace
             .keys
-            .get(PERSISTENT_NODES_KEY)?
+            .get(key)?
             .register(Some(field.as_bytes()))
     }
 
-    fn set_registry_field(&mut self, field: &str, now: WallMs) {
+    /// Writes a field without a value, whatever the limits.
+    pub(super) fn set_reserved_field(&mut self, key: &[u8], field: &str, now: WallMs) {
         let mut observed = Observed::new(self.me);
-        if let Some(register) = self.registry_field(field) {
+        if let Some(register) = self.reserved_field(key, field) {
             observed.add_register(Some(field.as_bytes()), register, &self.origins);
         }
         let (pairs, seen) = (
@@ -118,7 +123,7 @@ impl Replica {
         self.commit(
             now,
             Action::Hset {
-                key: Raw(PERSISTENT_NODES_KEY),
+                key: Raw(key),
                 pairs,
                 owner: Owner::SHARED,
                 observed: seen,

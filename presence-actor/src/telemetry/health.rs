@@ -31,6 +31,7 @@ pub enum Condition {
     MemoryFull,
     DiskFull,
     DiskFailing,
+    OtherCluster,
     MixedModes,
     LinkSaturated,
     Lagging,
@@ -92,6 +93,7 @@ impl Health {
             | Condition::MemoryFull
             | Condition::DiskFull
             | Condition::DiskFailing
+            | Condition::OtherCluster
             | Condition::MixedModes
             | Condition::LinkSaturated
             | Condition::Lagging
@@ -123,7 +125,7 @@ impl Health {
 
 impl Condition {
     /// Worst first.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Leaving,
         Self::Joining,
         Self::NoMajority,
@@ -133,6 +135,7 @@ impl Condition {
         Self::MemoryFull,
         Self::DiskFull,
         Self::DiskFailing,
+        Self::OtherCluster,
         Self::MixedModes,
         Self::LinkSaturated,
         Self::Lagging,
@@ -167,6 +170,7 @@ impl Condition {
             Self::MemoryFull => "memory_full",
             Self::DiskFull => "disk_full",
             Self::DiskFailing => "disk_failing",
+            Self::OtherCluster => "other_cluster",
             Self::MixedModes => "mixed_modes",
             Self::LinkSaturated => "link_saturated",
             Self::Lagging => "lagging",
@@ -200,6 +204,9 @@ impl Condition {
             Self::DiskFailing => {
                 "the data file is more than 5 s behind, because the disk is full, failing or slow"
             }
+            Self::OtherCluster => {
+                "seeds connect this cluster to another with the same name and keys, and the two stay apart"
+            }
             Self::MixedModes => {
                 "some Redis ports are in local mode and bypass the primary, so two clients can take the same job or lock"
             }
@@ -232,7 +239,7 @@ impl Condition {
         match self {
             Self::Leaving => "Wait until it has stopped.",
             Self::Joining => {
-                "Start the other nodes, and check `seeds`, `keys` and the firewall. If they are lost for good, run `headcount ask ADDRESS PROCEED`. If the cluster has shrunk, also lower `cluster_size`."
+                "Wait until it has. If it makes no progress, check its log, and that TCP works between all nodes."
             }
             Self::NoMajority => {
                 "Start or reconnect the missing voters, check their disks, and finish any upgrade. If a node is lost for good, see \"The majority is lost\" in docs/guides/operate/operations.md."
@@ -254,6 +261,9 @@ impl Condition {
             }
             Self::DiskFailing => {
                 "Free space or replace the disk; the log has the error. Do not stop all nodes meanwhile."
+            }
+            Self::OtherCluster => {
+                "Remove the address from those `seeds`, and give each cluster its own key. If the two are one cluster, run `headcount ask ADDRESS MERGE ID` on this node, which merges their data for good."
             }
             Self::MixedModes => {
                 "Restart every node that has a Redis port with resp.mode = \"primary\"."

@@ -76,6 +76,9 @@ keys! {
     /// The key of the hash that lists the nodes with a `data_dir`.
     PERSISTENT_NODES_KEY: &[u8] = b"headcount:disks",
         restore: Skipped, acl: Protected, memory: Limited;
+    /// A hash with the ids of the cluster, and the seed lists with which it has run.
+    IDENTITY_KEY: &[u8] = b"headcount:identity:1",
+        restore: Skipped, acl: Protected, memory: Limited;
     /// A string with the time of the last restore, in milliseconds.
     RESTORED_KEY: &[u8] = b"headcount:restored:1",
         restore: Skipped, acl: Protected, memory: Limited;

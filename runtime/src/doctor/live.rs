@@ -24,7 +24,10 @@ pub(super) fn check(node: &Node) -> Vec<Finding> {
     let mut findings: Vec<Finding> = conditions.flat_map(|it| describe(node, it)).collect();
     #[cfg(feature = "resp")]
     findings.extend(client_notes(&node.resp));
-    findings.extend(check_seeds(node));
+    // A node that waits has already named its seeds.
+    if node.startup_wait().is_none() {
+        findings.extend(check_seeds(node).or_else(|| check_cold_start(node)));
+    }
     for peer in node.member_details() {
         findings.extend(check_link(&peer));
         if let Some(ms) = peer
@@ -105,6 +108,12 @@ fn describe(node: &Node, condition: Condition) -> Vec<Finding> {
     if condition == Condition::NodeSlow {
         return slow_nodes(node);
     }
+    if condition == Condition::Joining
+        && let Some(wait) = node.startup_wait()
+    {
+        let text = format!("{}: it {wait}", condition.description());
+        return vec![Finding::problem(text, &format!("{}.", wait.remedy()))];
+    }
     let list = |nodes: Vec<&NodeId>| {
         nodes
             .into_iter()
@@ -120,7 +129,6 @@ fn describe(node: &Node, condition: Condition) -> Vec<Finding> {
         .map(|it| it.detail)
         .reduce(|all, next| format!("{all}; {next}"));
     let detail = node.shared.read(|state, _| match condition {
-        Condition::Joining => state.quorum_shortfall().map(|it| format!("it {it}")),
         Condition::NoMajority => state.check_majority().err().map(|it| it.to_string()),
         Condition::MixedModes => Some(list(state.nodes_bypassing_primary())),
         Condition::NodesMissing if state.missing_nodes().is_empty() => Some(format!(
@@ -133,6 +141,7 @@ fn describe(node: &Node, condition: Condition) -> Vec<Finding> {
         }
         Condition::ExpirySuspended => Some(list(state.absent_nodes().iter().collect())),
         Condition::Leaving
+        | Condition::Joining
         | Condition::NoPrimary
         | Condition::LogStalled
         | Condition::NotVoting
@@ -141,7 +150,8 @@ fn describe(node: &Node, condition: Condition) -> Vec<Finding> {
         | Condition::MemoryFull
         | Condition::DiskFull
         | Condition::DiskFailing => None,
-        Condition::RefusingClients
+        Condition::OtherCluster
+        | Condition::RefusingClients
         | Condition::CertificateInvalid
         | Condition::DiskSlow
         | Condition::CredentialsNotLoaded
@@ -182,6 +192,31 @@ fn check_seeds(node: &Node) -> Option<Finding> {
         format!("no seed is available, so {consequence} ({reasons})"),
         "Start a seed or open its port, or set `seeds` to running nodes and restart the nodes one at a time.",
     ))
+}
+
+/// These would otherwise show only after the next full shutdown.
+fn check_cold_start(node: &Node) -> Option<Finding> {
+    if !node.is_ready() || node.shared.read(|state, _| state.limits().cluster_size) > 0 {
+        return None;
+    }
+    let census = node.member_cache.seed_census.lock().clone();
+    if !census.has_majority() {
+        return Some(Finding::note(
+            format!(
+                "after a full shutdown, a node is ready only when it sees most of its seeds' machines, but now {census}"
+            ),
+            "Start those nodes, or remove the machines that are gone from `seeds`.",
+        ));
+    }
+    census.late_name.map(|name| {
+        Finding::note(
+            format!(
+                "the seed {name} has listed the node only after it was ready. If it lists no others, no node will \
+                 become ready after a full shutdown"
+            ),
+            "In Kubernetes, set `publishNotReadyAddresses: true` on the Service. If that is set, DNS was only slower than the node.",
+        )
+    })
 }
 
 fn check_link(peer: &MemberDetails) -> Option<Finding> {

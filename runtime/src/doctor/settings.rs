@@ -146,18 +146,10 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
             ),
         ),
         (
-            config.cluster_size == 0 && !config.require_join,
-            Finding::new(
-                is_exposed,
-                "`cluster_size` is not set, so a node that reaches no other is ready without the cluster's data",
-                "Set it to the number of permanent nodes.",
-            ),
-        ),
-        (
-            config.data_dir.is_some() && config.name.is_none(),
+            config.seeds.iter().filter(|it| is_stateful_pod(it)).count() > 1,
             Finding::note(
-                "`name` is not set, so the node finds its data file only while its host name and port stay the same",
-                "Set `name` if those can change.",
+                "the seeds are the pods of a StatefulSet, and after a full shutdown none is ready until most of them run",
+                "Check that it has `podManagementPolicy: Parallel`, and its Service `publishNotReadyAddresses: true`.",
             ),
         ),
         (
@@ -186,6 +178,14 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
         .into_iter()
         .filter_map(|(applies, finding)| applies.then_some(finding))
         .collect()
+}
+
+/// Whether a seed looks like `game-0.game:7946`.
+fn is_stateful_pod(seed: &str) -> bool {
+    let ordinal = seed
+        .split_once('.')
+        .and_then(|(pod, _)| pod.rsplit_once('-'));
+    ordinal.is_some_and(|(_, ordinal)| ordinal.parse::<u8>().is_ok())
 }
 
 #[cfg(unix)]

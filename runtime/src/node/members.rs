@@ -7,10 +7,13 @@ use std::sync::Arc;
 use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
 
+use super::identity::IdentityCache;
 use futures::{Stream, StreamExt};
 use headcount_cluster::platform::executor;
 use headcount_cluster::platform::sync_stream::SyncStream;
-use headcount_cluster::{Cluster, ClusterStats, GoneReason, Member, MemberDetails, MemberState};
+use headcount_cluster::{
+    Cluster, ClusterStats, GoneReason, Member, MemberDetails, MemberState, SeedCensus,
+};
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
@@ -87,6 +90,9 @@ pub(crate) struct MembershipCache {
     pub(crate) refused_at: Mutex<Option<Instant>>,
     /// See [`Cluster::dead_seeds`].
     pub(crate) dead_seeds: Mutex<Vec<(String, String)>>,
+    /// See [`Cluster::seed_census`].
+    pub(crate) seed_census: Mutex<SeedCensus>,
+    pub(super) identity: Mutex<IdentityCache>,
     pub(super) details: Mutex<Vec<MemberDetails>>,
     pub(super) events: broadcast::Sender<MemberEvent>,
 }
@@ -98,6 +104,8 @@ impl MembershipCache {
             cluster: Mutex::new(cluster.stats()),
             refused_at: Mutex::default(),
             dead_seeds: Mutex::default(),
+            seed_census: Mutex::default(),
+            identity: Mutex::default(),
             details: Mutex::default(),
             events: broadcast::Sender::new(MAX_QUEUED_EVENTS),
         }
@@ -110,6 +118,8 @@ impl MembershipCache {
         }
         *self.cluster.lock() = stats;
         *self.dead_seeds.lock() = cluster.dead_seeds();
+        *self.seed_census.lock() = cluster.seed_census();
+        self.identity.lock().refresh(cluster);
         *self.details.lock() = cluster.details();
     }
 

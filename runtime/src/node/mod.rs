@@ -9,6 +9,7 @@
 //! another process.
 
 mod builder;
+mod identity;
 mod lifecycle_results;
 mod members;
 #[cfg(feature = "resp")]
@@ -34,7 +35,7 @@ use headcount_locks::Lock;
 use headcount_presence::actor::{ActorHandle, PresenceActor};
 use headcount_presence::api::handle::Shared;
 use headcount_presence::internal::{Condition, Health, Symptom};
-use headcount_presence::protocol::QuorumShortfall;
+use headcount_presence::protocol::StartupWait;
 use headcount_presence::{Error, ImmediatePresence};
 use headcount_rooms::Application;
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
@@ -45,6 +46,7 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 pub use self::builder::NodeBuilder;
 pub(crate) use self::builder::warn_of_lost_settings;
+pub use self::identity::MergeError;
 pub use self::lifecycle_results::{LeaveReport, NodeError, Ready, SaveError, StopReason};
 pub(crate) use self::members::MembershipCache;
 pub use self::members::{MemberEvent, Members};
@@ -58,7 +60,7 @@ use crate::roster::{Admission, ClusterAdmission, Roster, RosterServices};
 
 #[doc(inline)]
 pub use headcount_cluster::{
-    ClusterStats, StartError, counters::RefusalCounts, link::handshake::Refusal,
+    ClusterId, ClusterStats, StartError, counters::RefusalCounts, link::handshake::Refusal,
 };
 #[doc(inline)]
 pub use headcount_presence::{ForgetError, ReadyBy, Stats};
@@ -448,6 +450,7 @@ impl Node {
                 "the cluster port has reached its limit of {MAX_CLIENTS} emitters and consoles"
             )));
         }
+        symptoms.extend(self.member_cache.identity.lock().symptoms());
         #[cfg(feature = "resp")]
         symptoms.extend(self.resp.symptoms());
         symptoms
@@ -593,7 +596,7 @@ impl Node {
         self.shared.read(|state, _| state.absent_persistent_nodes())
     }
 
-    /// Makes a node that is waiting for the [rest of its cluster](NodeBuilder::cluster_size)
+    /// Makes a node that is waiting for its seeds or for the [rest of its cluster](NodeBuilder::cluster_size)
     /// continue without the missing nodes and their data. Returns whether it was waiting.
     pub fn proceed(&self) -> bool {
         let had_waited = self.shared.proceed();
@@ -605,9 +608,15 @@ impl Node {
         had_waited
     }
 
-    /// Why this node is waiting for the rest of its cluster, if it is.
-    pub(crate) fn quorum_shortfall(&self) -> Option<QuorumShortfall> {
-        self.shared.read(|state, _| state.quorum_shortfall())
+    /// Returns why this node cannot become ready without other nodes or an operator, and what to do.
+    /// `None` if it is ready, or is merely loading the data.
+    pub fn waiting_for(&self) -> Option<String> {
+        let wait = self.startup_wait()?;
+        Some(format!("this node {wait}. {}", wait.remedy()))
+    }
+
+    pub(crate) fn startup_wait(&self) -> Option<StartupWait> {
+        self.shared.read(|state, _| state.startup_wait())
     }
 
     /// Removes a node that will not return. It no longer counts when a majority is calculated, and

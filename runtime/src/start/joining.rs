@@ -67,7 +67,8 @@ impl JoinConfig {
         let cluster_name = self.cluster.cluster.as_str().into();
         let modified_at =
             |port| FileStorage::modified_at(self.data_dir.as_deref()?, &format!("{name}:{port}"));
-        let bound = Cluster::bind(self.cluster, world, |port| Reverse(modified_at(port))).await?;
+        let mut bound =
+            Cluster::bind(self.cluster, world, |port| Reverse(modified_at(port))).await?;
         let Some(data_dir) = self.data_dir else {
             let (cluster, events) = Cluster::join(bound).await?;
             let driver = Driver::new(&cluster.me(), self.limits, cluster.clock(), seed);
@@ -97,6 +98,7 @@ impl JoinConfig {
         let file = persistence::read(storage, &bound.config, &mut restore).await?;
         let copies = CopiesFile::load(copies, &bound.config, &file.budget).await?;
         let mut consensus = ConsensusFile::load(consensus, &bound.config, &file.budget).await?;
+        bound.config.stored_identity = restore.identity();
         let (cluster, events) = Cluster::join(bound).await?;
         let log = consensus.take_stored();
         let (driver, sources) = Driver::restore(&cluster.me(), restore, log, now, cluster.clock());

@@ -39,7 +39,7 @@ pub(super) struct Runner {
     pub(super) node: Node,
     pub(super) ready: watch::Sender<Option<ReadyBy>>,
     pub(super) stopped: watch::Sender<Option<StopReason>>,
-    /// Set once the node is ready or is waiting for the rest of its cluster.
+    /// Set once the main loop runs.
     pub(super) clients: Option<AdminService>,
     pub(super) listeners: ExternalListeners,
     pub(super) becoming_ready: JoinSet<ReadyBy>,
@@ -52,14 +52,7 @@ impl Runner {
         mut commands: mpsc::Receiver<NodeCommand>,
         gossip_interval: Duration,
     ) {
-        if self
-            .node
-            .shared
-            .read(|state, _| state.limits().cluster_size)
-            > 0
-        {
-            self.serve_clients();
-        }
+        self.serve_clients();
         let mut refresh = tokio::time::interval(gossip_interval);
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -105,6 +98,9 @@ impl Runner {
     fn handle_event(&mut self, event: PresenceEvent) -> Option<StopReason> {
         match event {
             PresenceEvent::Ready(by) => {
+                let stored = self.node.shared.read(|state, _| state.stored_identity());
+                self.cluster.establish_identity(&stored.identity);
+                self.node.member_cache.refresh(&self.cluster);
                 let mut preparing = Box::pin(prepare_for_ready(self.node.clone(), by));
                 match (&mut preparing).now_or_never() {
                     Some(by) => self.set_ready(by),

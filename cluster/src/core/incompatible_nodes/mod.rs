@@ -6,8 +6,9 @@
 //! this reason, so a stray node cannot harm a running cluster. Peers that are not ready do not count,
 //! because a deploy may start several nodes at once.
 //!
-//! A node without seeds is ready at once, and only the others can make contact. It therefore listens
-//! before it completes its start. A cluster sends gossip to a missing seed in almost every round.
+//! A node without seeds would be ready at once, and only the others can make contact. It therefore
+//! listens before it completes its start, which also lets a compatible cluster find it.
+//! A cluster sends gossip to a missing seed in almost every round.
 
 #[cfg(test)]
 mod tests;
@@ -36,8 +37,7 @@ const STOP_DELAY_ROUNDS: u32 = 10;
 #[derive(Debug, Default)]
 pub(super) struct Compatibility {
     /// Whether the layer above has the cluster's data.
-    pub(super) is_ready: bool,
-    has_met_ready_node: bool,
+    is_ready: bool,
     /// The first incompatible node that this one has met.
     incompatible: Option<IncompatibleNode>,
     /// Whether this node runs, but withholds [`Output::Started`].
@@ -50,10 +50,14 @@ impl Core {
         self.compatibility.is_ready = true;
     }
 
+    pub(super) fn is_ready(&self) -> bool {
+        self.compatibility.is_ready
+    }
+
     /// The incompatible node that keeps this one from becoming ready.
     pub fn incompatible_node(&self) -> Option<IncompatibleNode> {
         let known = &self.compatibility;
-        (known.incompatible).filter(|_| !known.is_ready && !known.has_met_ready_node)
+        (known.incompatible).filter(|_| !known.is_ready && !self.founding.has_met_ready_node())
     }
 
     /// Handles the hello of an incompatible node, which the shell refuses. `dialer` has its cluster
@@ -96,11 +100,12 @@ impl Core {
                 member,
                 is_ready: true,
                 ..
-            } => self.record_ready_node(member),
+            } if !self.identity.is_unrelated(member) => self.record_ready_node(member),
             DialResult::Refused(Refusal::IncompatibleVersion { .. }) => {
                 self.record_incompatible_node(addr);
             }
             DialResult::Accepted { .. }
+            | DialResult::Unrelated { .. }
             | DialResult::Refused(_)
             | DialResult::PortClosed(_)
             | DialResult::Unreachable(_) => {}
@@ -109,8 +114,9 @@ impl Core {
 
     /// Records a handshake with a ready node of this cluster.
     pub(super) fn record_ready_node(&mut self, member: &Member) {
-        if !member.node.is_tool() {
-            self.compatibility.has_met_ready_node = true;
+        if !member.node.is_tool() && !self.is_ready() {
+            self.founding.record_ready(member);
+            self.report_founding_obstacle();
             self.end_listening();
         }
     }
@@ -131,6 +137,9 @@ impl Core {
     pub(super) fn start_after_listening(&mut self) {
         let config = &self.config;
         if !config.listens_before_start || !config.seeds.is_empty() {
+            if config.seeds.is_empty() {
+                self.report_alone();
+            }
             return self.outputs.push_back(Output::Started(Ok(())));
         }
         let period = if self.me.addr.ip().is_loopback() {
@@ -142,7 +151,12 @@ impl Core {
         self.set_timer(period.min(self.config.join_timeout), Timer::EndListening);
     }
 
-    pub(super) fn end_listening(&mut self) {
+    pub(super) fn handle_listening_timeout(&mut self) {
+        self.report_alone();
+        self.end_listening();
+    }
+
+    fn end_listening(&mut self) {
         if self.incompatible_node().is_none()
             && std::mem::take(&mut self.compatibility.is_listening)
         {

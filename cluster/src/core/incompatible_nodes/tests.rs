@@ -3,7 +3,7 @@ use std::rc::Rc;
 use super::*;
 use crate::config::ClusterConfig;
 use crate::core::fixtures::{accepted_by, no_answer, peer};
-use crate::link::handshake::{Hello, HelloReply, Intent, PROTOCOL_MAX, PROTOCOL_MIN};
+use crate::link::handshake::{Affiliation, Hello, HelloReply, Intent, PROTOCOL_MAX, PROTOCOL_MIN};
 use crate::primitives::clock::WallMs;
 use crate::primitives::id::NodeId;
 
@@ -55,6 +55,7 @@ fn answer(to: SocketAddr) -> DialResult {
             member: peer(1),
             version: PROTOCOL_MAX,
             is_ready: false,
+            affiliation: Affiliation::default(),
         },
         READY => accepted_by(peer(2)),
         _ => no_answer(),
@@ -119,10 +120,11 @@ fn probe(core: &mut Core, member: Member, is_ready: bool) -> bool {
         expected: None,
         notice: None,
         is_ready,
+        affiliation: Affiliation::default(),
     };
     match core.handle_hello(&hello, PROTOCOL_MAX) {
         HelloReply::Accepted { is_ready, .. } => is_ready,
-        HelloReply::Refused(refusal) => panic!("{refusal}"),
+        other => panic!("{other:?}"),
     }
 }
 
@@ -218,7 +220,7 @@ fn a_restarted_seed_starts_when_a_ready_node_finds_it_after_a_stray_one() {
             [FoundingDelayed]
         );
         probe(&mut core, peer(2), true);
-        assert_eq!(run(&mut core, Duration::ZERO), [Started]);
+        assert_eq!(run(&mut core, Duration::ZERO), [FoundingDelayed, Started]);
         assert_eq!(run(&mut core, MINUTE), []);
     }
 }

@@ -29,20 +29,22 @@ impl Core {
         }
     }
 
-    /// Reports that this node continues alone. Nothing is logged if other nodes have found it, or
-    /// if a seed was reached and has since gone. A node that is waiting for `cluster_size` nodes
-    /// logs that instead, and so does the first seed to start.
-    pub(super) fn report_alone(&mut self) {
+    /// Reports that no seed has accepted this node. Nothing is logged if other nodes have found it,
+    /// or if a seed was reached and has since gone. A node that must not found a cluster logs that
+    /// instead, and so does the first seed to start.
+    pub(in crate::core) fn report_alone(&mut self) {
         self.seeds.may_be_alone = false;
         let tried = self.seeds.failures();
         if self.membership.members().next().is_none()
             && !self.seeds.was_reached
             && !self.seeds.is_first_to_start()
             && !self.is_below_expected_size()
+            && !self.founding.is_blocked()
         {
             self.log_alone(&tried);
         }
-        self.emit(ClusterEvent::Alone { tried });
+        let has_seeds = !self.seeds.all.is_empty();
+        self.emit(ClusterEvent::Alone { tried, has_seeds });
     }
 
     fn log_alone(&mut self, tried: &[(String, String)]) {
@@ -50,8 +52,7 @@ impl Core {
         if self.seeds.all.is_empty() {
             info!(
                 %node,
-                "no seeds are set: this node runs alone until another node uses it as a seed, and does so again after \
-                 a restart, even if other nodes are running; set the same `seeds` on every node, including the first"
+                "no seeds are set: this node runs alone until another node uses it as a seed; set the same `seeds` on every node, including the first"
             );
         } else if self.seeds.other_count() == 0 {
             let list: Vec<&str> = self
@@ -125,14 +126,8 @@ impl Seeds {
     /// Each seed that was not reached, and why.
     pub(super) fn failures(&self) -> Vec<(String, String)> {
         let why = |seed: &Seed| match seed.outcome.as_ref()? {
-            ProbeOutcome::Unreachable(why) => Some(why.clone()),
-            ProbeOutcome::Refused(refusal) => Some(refusal.to_string()),
             ProbeOutcome::OwnAddress if seed.is_range() => None,
-            ProbeOutcome::OwnAddress => Some("it is this node itself".to_owned()),
-            ProbeOutcome::DuplicateName => {
-                Some("the process there has this node's name".to_owned())
-            }
-            ProbeOutcome::Accepted(_) => None,
+            outcome => outcome.failure(),
         };
         self.all
             .iter()
@@ -145,7 +140,9 @@ impl Seed {
     /// Whether a node with this node's settings could not join through this seed.
     pub(super) fn is_dead(&self) -> bool {
         match &self.outcome {
-            Some(ProbeOutcome::Unreachable(_)) => self.own_addr.is_none(),
+            Some(ProbeOutcome::Unreachable(_) | ProbeOutcome::Unrelated(_)) => {
+                self.own_addr.is_none()
+            }
             Some(ProbeOutcome::Refused(refusal)) => {
                 self.own_addr.is_none() && is_permanent(refusal)
             }
@@ -168,7 +165,10 @@ impl Seed {
                 self.is_reported_missing = false;
             }
             ProbeOutcome::Unreachable(_) => {}
-            ProbeOutcome::Refused(_) | ProbeOutcome::OwnAddress | ProbeOutcome::DuplicateName => {
+            ProbeOutcome::Refused(_)
+            | ProbeOutcome::Unrelated(_)
+            | ProbeOutcome::OwnAddress
+            | ProbeOutcome::DuplicateName => {
                 self.is_reported_missing = false;
                 self.unreachable_since = None;
             }

@@ -4,22 +4,26 @@
 //! gossip is exchanged, and checks that this node's name and incarnation are available. Host names
 //! are resolved again for each round, and only addresses that answered as nodes of this cluster are
 //! passed to gossip. Probing never stops, because a name or a load balancer that has led to this
-//! node's group may also lead to another. Two groups that started separately therefore merge as
-//! soon as one reaches a seed of the other.
+//! node's group may also lead to another. Two halves of a cluster therefore find each other,
+//! and [`identity`](super::identity) decides whether they merge.
 //!
 //! A seed may expand to several addresses, through DNS or a port range. Processes bind and release
 //! the ports of a range over time, so unused ports are normal and are probed indefinitely.
 //!
 //! - `startup`: whether the node may start, and under which incarnation
+//! - `machines`: which machines the seeds name, and which of them are present
 //! - `diagnostics`: what is logged and reported about unreachable seeds
 
 mod diagnostics;
+mod machines;
 mod startup;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use self::machines::Resolution;
+pub use self::machines::SeedCensus;
 use super::dialing::{DialPurpose, DialResult};
 use super::seed_addrs::{SeedAddrs, Selection};
 use super::{Core, Output, Phase, Timer};
@@ -41,6 +45,9 @@ const START_PROBE_MAX: Duration = Duration::from_secs(1);
 /// [`DISCOVERY_ROUNDS`].
 const EARLY_PROBE_ROUNDS: u32 = 3;
 
+/// How often a new node probes a load balancer in a gossip round, until it has met a ready node.
+const BALANCER_PROBES_PER_ROUND: u32 = 3;
+
 /// The configured seeds and their probe results.
 #[derive(Debug)]
 pub(super) struct Seeds {
@@ -56,6 +63,8 @@ pub(super) struct Seeds {
     mismatches: u64,
     /// Whether the `Alone` event may still be emitted.
     may_be_alone: bool,
+    /// Whether a seed has asked this node to retry in this round.
+    must_retry: bool,
     /// No early round of probes starts before this time.
     next_early_probe: Duration,
     /// Since when every round has found all seeds dead.
@@ -70,6 +79,7 @@ struct Seed {
     /// How many more ports the range has.
     spare_ports: u16,
     addrs: SeedAddrs,
+    resolution: Resolution,
     outcome: Option<ProbeOutcome>,
     /// The outcomes of its addresses in this round. `pending_addrs` counts those still pending.
     addr_outcomes: Vec<(SocketAddr, ProbeOutcome)>,
@@ -92,10 +102,40 @@ struct Seed {
 enum ProbeOutcome {
     Accepted(Vec<Member>),
     Refused(Refusal),
+    /// A node of another cluster with the same name and keys.
+    Unrelated(Member),
     Unreachable(String),
     OwnAddress,
     /// Another process with this node's name, to which this node does not yield.
     DuplicateName,
+}
+
+impl ProbeOutcome {
+    /// The other node that has answered at an address.
+    fn node(&self) -> Option<&Member> {
+        match self {
+            Self::Accepted(members) => members.first(),
+            Self::Unrelated(member) => Some(member),
+            Self::Refused(_) | Self::Unreachable(_) | Self::OwnAddress | Self::DuplicateName => {
+                None
+            }
+        }
+    }
+
+    /// Why this node cannot join there.
+    fn failure(&self) -> Option<String> {
+        match self {
+            Self::Accepted(_) => None,
+            Self::Refused(refusal) => Some(refusal.to_string()),
+            Self::Unrelated(member) => Some(format!(
+                "{} is there, which belongs to another cluster with the same name and keys",
+                member.node
+            )),
+            Self::Unreachable(why) => Some(why.clone()),
+            Self::OwnAddress => Some("it is this node itself".to_owned()),
+            Self::DuplicateName => Some("the process there has this node's name".to_owned()),
+        }
+    }
 }
 
 impl Seeds {
@@ -107,6 +147,7 @@ impl Seeds {
             was_reached: false,
             mismatches: 0,
             may_be_alone: false,
+            must_retry: false,
             next_early_probe: Duration::ZERO,
             all_dead_since: None,
         }
@@ -140,6 +181,7 @@ impl Seeds {
             Some(ProbeOutcome::Refused(refusal)) => Some((seed.name.as_str(), refusal)),
             Some(
                 ProbeOutcome::Accepted(_)
+                | ProbeOutcome::Unrelated(_)
                 | ProbeOutcome::Unreachable(_)
                 | ProbeOutcome::OwnAddress
                 | ProbeOutcome::DuplicateName,
@@ -156,6 +198,7 @@ impl Core {
         let seeds = self.seeds.all.iter().flat_map(|seed| &seed.last_members);
         seeds
             .filter(|seed| self.live_duplicate(seed).is_none())
+            .filter(|seed| !self.identity.is_unrelated_at(seed.addr))
             .map(|seed| seed.addr)
             .collect()
     }
@@ -250,16 +293,19 @@ impl Core {
             Err(why) => {
                 let entry = &mut self.seeds.all[seed];
                 (entry.is_unstarted, entry.own_addr) = (false, None);
+                entry.resolution.record_error(why.clone());
                 self.record_seed_outcome(seed, ProbeOutcome::Unreachable(why));
                 return;
             }
         };
+        let joining = Some(self.me.addr).filter(|_| !self.is_ready());
         let entry = &mut self.seeds.all[seed];
         let spare = entry.spare_ports;
-        let (own, others): (Vec<_>, Vec<_>) = addrs
-            .into_iter()
-            .flat_map(|addr| ports::addrs(addr, spare))
-            .partition(|addr| *addr == self.me.addr);
+        let addrs = addrs.into_iter().flat_map(|addr| ports::addrs(addr, spare));
+        let addrs: Vec<_> = addrs.collect();
+        entry.resolution.record_addrs(&addrs, joining);
+        let (own, others): (Vec<_>, Vec<_>) =
+            addrs.into_iter().partition(|addr| *addr == self.me.addr);
         let peers = self.links.values().map(|active| active.link.peer());
         let peers: BTreeMap<_, _> = peers.map(|peer| (peer.addr, peer)).collect();
         let limit = MAX_ADDRS_PER_SEED * (1 + usize::from(spare));
@@ -315,17 +361,17 @@ impl Core {
                 let addrs = &mut self.seeds.all[seed].addrs;
                 addrs.record_answer(addr, member.clone());
                 // The member may crash or leave before this round ends.
-                if self.phase == Phase::Running {
-                    self.admit_seed(member.clone());
-                }
+                self.admit_seed(member.clone());
                 ProbeOutcome::Accepted(vec![member])
             }
+            DialResult::Unrelated { member, .. } => ProbeOutcome::Unrelated(member),
             DialResult::Refused(Refusal::Yourself) => ProbeOutcome::OwnAddress,
             DialResult::Refused(refusal) => ProbeOutcome::Refused(refusal),
             DialResult::PortClosed(why) | DialResult::Unreachable(why) => {
                 ProbeOutcome::Unreachable(why)
             }
         };
+        self.seeds.must_retry |= outcome == ProbeOutcome::Refused(Refusal::Unready);
         let is_own_cluster = |refusal: &Refusal| {
             is_permanent(refusal) && !matches!(refusal, Refusal::OtherCluster { .. })
         };
@@ -345,6 +391,7 @@ impl Core {
 
     fn record_addr_outcome(&mut self, index: usize, addr: SocketAddr, outcome: ProbeOutcome) {
         let seed = &mut self.seeds.all[index];
+        seed.resolution.record_outcome(addr, outcome.clone());
         seed.addr_outcomes.push((addr, outcome));
         seed.pending_addrs -= 1;
         if seed.pending_addrs == 0 {
@@ -362,11 +409,33 @@ impl Core {
         self.seeds.all[seed].record_outcome(&self.me.node, outcome);
         self.seeds.pending -= 1;
         if self.seeds.pending == 0 {
+            let is_worth_repeating = self.settle_identity();
+            self.discard_unrelated_seeds();
+            let is_joined = self.phase == Phase::Starting && self.seeds.accepted_count() > 0;
+            if is_worth_repeating && !is_joined && self.phase != Phase::Leaving {
+                return self.probe_seeds();
+            }
             let now = self.since_start();
             self.seeds.log_unreachable(&self.me.node, now);
             let since = self.seeds.all_dead_since.unwrap_or(self.now);
             self.seeds.all_dead_since = self.seeds.all.iter().all(Seed::is_dead).then_some(since);
             self.finish_probe_round();
+        }
+    }
+
+    /// Discards the acceptances of the clusters that this node has not chosen.
+    fn discard_unrelated_seeds(&mut self) {
+        let is_related = |member: &Member| !self.identity.is_unrelated(member);
+        for seed in &mut self.seeds.all {
+            seed.last_members.retain(is_related);
+            if let Some(ProbeOutcome::Accepted(members)) = &mut seed.outcome
+                && let Some(first) = members.first().cloned()
+            {
+                members.retain(is_related);
+                if members.is_empty() {
+                    seed.outcome = Some(ProbeOutcome::Unrelated(first));
+                }
+            }
         }
     }
 
@@ -381,6 +450,7 @@ impl Core {
     /// Ends a round of probes, and schedules the next.
     fn continue_probing(&mut self) {
         self.resolve_name_conflicts();
+        self.report_founding_obstacle();
         if self.seeds.may_be_alone
             && self.since_start() >= self.alone_timeout()
             && self.seeds.accepted_count() == 0
@@ -406,12 +476,31 @@ impl Core {
                 wait
             }
         };
-        self.set_timer(wait, Timer::Probe);
+        let limit = self.urgent_probe_delay().unwrap_or(wait);
+        self.set_timer(wait.min(limit), Timer::Probe);
+    }
+
+    /// The delay of a round that must come before this node or a seed founds a cluster.
+    fn urgent_probe_delay(&mut self) -> Option<Duration> {
+        let interval = self.config.gossip_interval;
+        let must_retry = std::mem::take(&mut self.seeds.must_retry);
+        // A load balancer may have chosen only new nodes so far.
+        let is_searching = !self.is_ready()
+            && !self.founding.has_met_ready_node()
+            && self.since_start() < self.config.join_timeout;
+        if is_searching && self.has_seed_alias() {
+            Some(interval / BALANCER_PROBES_PER_ROUND)
+        } else {
+            must_retry.then_some(interval * EARLY_PROBE_ROUNDS)
+        }
     }
 
     /// Treats a seed's acceptance as a sign of life, unless the seed is already Up or its link shows
     /// whether it is alive. A seed that is Gone here is notified.
-    fn admit_seed(&mut self, member: Member) {
+    pub(super) fn admit_seed(&mut self, member: Member) {
+        if self.phase != Phase::Running || self.identity.is_unrelated(&member) {
+            return;
+        }
         if self.is_up(&member.node) || self.has_link_with(&member) {
             return;
         }
@@ -471,6 +560,7 @@ impl Seed {
             host_port: host_port.to_owned(),
             spare_ports,
             addrs: SeedAddrs::default(),
+            resolution: Resolution::new(host_port, spare_ports),
             outcome: None,
             addr_outcomes: Vec::new(),
             pending_addrs: 0,
@@ -529,9 +619,13 @@ fn combine_outcomes(outcomes: Vec<(SocketAddr, ProbeOutcome)>, is_range: bool) -
     }
     let rank = |(addr, outcome): &(SocketAddr, ProbeOutcome)| match outcome {
         ProbeOutcome::Accepted(_) => 0,
-        ProbeOutcome::Refused(Refusal::OtherCluster { .. }) if is_range => 4,
+        ProbeOutcome::Refused(Refusal::OtherCluster { .. }) | ProbeOutcome::Unrelated(_)
+            if is_range =>
+        {
+            4
+        }
         ProbeOutcome::Unreachable(_) if is_range => 5,
-        ProbeOutcome::Refused(_) => 1,
+        ProbeOutcome::Refused(_) | ProbeOutcome::Unrelated(_) => 1,
         ProbeOutcome::Unreachable(_) if !addr.ip().is_loopback() => 2,
         ProbeOutcome::OwnAddress => 3,
         ProbeOutcome::Unreachable(_) | ProbeOutcome::DuplicateName => 4,

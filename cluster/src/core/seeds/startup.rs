@@ -141,12 +141,11 @@ impl Core {
             }
         }
         self.resolve_name_conflicts();
+        self.report_founding_obstacle();
         let accepted = self.seeds.accepted_count();
         self.emit(ClusterEvent::SeedsTried { accepted });
         self.seeds.may_be_alone = accepted == 0;
-        if self.seeds.all.is_empty() {
-            self.report_alone();
-        } else {
+        if !self.seeds.all.is_empty() {
             self.schedule_probe();
         }
         if self.reincarnate_above.is_some() {

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use headcount_cluster::primitives::knobs::Knob;
-use headcount_cluster::{NodeId, Origin, WallMs};
+use headcount_cluster::{NodeId, Origin, StoredIdentity, WallMs};
 
 pub use self::checkpoint::Checkpoint;
 use self::full_volumes::Volumes;
@@ -153,6 +153,13 @@ impl State {
         }
         if !awaits && self.readiness.is_ready() && self.has_persistence() {
             self.record_all_files_merged();
+        }
+    }
+
+    /// Stores the cluster's identity. It is reported again when this node has become ready.
+    pub(super) fn handle_identified(&mut self, identity: &StoredIdentity, now: WallMs) {
+        if self.is_persistent() {
+            self.replica.store_identity(identity, now);
         }
     }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use headcount_cluster::primitives::codec::{self, CodecError};
-use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
+use headcount_cluster::{GoneReason, Member, NodeId, Origin, StoredIdentity, WallMs};
 
 use crate::format::encoding::op::TransactionMarker::{Begin, Commit};
 use crate::format::journal::{Journal, JournalRecord};
@@ -95,6 +95,11 @@ impl Restore {
     /// Whether a snapshot among the records was malformed, so that only a part of it was applied.
     pub fn has_dropped_snapshot(&self) -> bool {
         self.state.stats.garbage_frames > 0
+    }
+
+    /// The identity of the cluster that has written the records.
+    pub fn identity(&self) -> StoredIdentity {
+        self.state.stored_identity()
     }
 
     /// Returns the restored state, only for reading its data.

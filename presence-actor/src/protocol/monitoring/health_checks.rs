@@ -47,7 +47,8 @@ impl State {
             Condition::NodeSlow => !self.slow_nodes().is_empty(),
             Condition::Overloaded => self.slow_nodes.is_overloaded(),
             // The shell adds these.
-            Condition::RefusingClients
+            Condition::OtherCluster
+            | Condition::RefusingClients
             | Condition::CertificateInvalid
             | Condition::DiskSlow
             | Condition::CredentialsNotLoaded

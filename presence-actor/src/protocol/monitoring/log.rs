@@ -87,17 +87,9 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
              in about five seconds",
             join_names(waiting_for)
         ),
-        StateEvent::AwaitingStartupQuorum(shortfall) if shortfall.is_refused => warn!(
-            %node,
-            "this node is not ready, and {shortfall}. Give this node the keys and settings of the nodes that are ready. \
-             Do not restart those: they have the data"
-        ),
-        StateEvent::AwaitingStartupQuorum(shortfall) => warn!(
-            %node,
-            "this node is not ready, and {shortfall}. Start the nodes that are not running, or correct this node's \
-             seeds and ports. If the others are permanently lost, `headcount ask ADDRESS PROCEED` lets this node \
-             continue without their data"
-        ),
+        StateEvent::Waiting(wait) => {
+            warn!(%node, "this node is not ready, and {wait}. {}", wait.remedy());
+        }
         StateEvent::PersistentNodesAbsent(nodes) => log_absent_persistent_nodes(node, nodes),
         StateEvent::ExpirySuspended(absent) => warn!(
             %node,

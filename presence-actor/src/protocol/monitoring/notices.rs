@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use headcount_cluster::{NodeId, Origin, WallMs};
 
-use crate::protocol::{QuorumShortfall, State, StateEvent};
+use crate::protocol::{StartupWait, State, StateEvent};
 
 /// Percentages of `max_memory_bytes` at which the low-memory warning starts and ends.
 const LOW_MEMORY_START_PERCENT: usize = 80;
@@ -18,7 +18,7 @@ const LOW_MEMORY_END_PERCENT: usize = 70;
 /// the default interval.
 const JOINING_ROUNDS: u64 = 5;
 
-/// Gossip rounds after which a joining node reports missing links or a missing startup quorum. Five
+/// Gossip rounds after which a joining node reports missing links or what it is waiting for. Five
 /// seconds at the default interval.
 const UNLINKED_ROUNDS: u64 = 25;
 
@@ -44,7 +44,8 @@ pub(crate) struct Notices {
     no_majority: Option<std::mem::Discriminant<crate::TryAgain>>,
     joining: bool,
     unlinked: bool,
-    shortfall: Option<QuorumShortfall>,
+    /// The last wait that was reported, and the round in which it was.
+    wait: Option<(StartupWait, u64)>,
     absent_persistent_nodes: Vec<NodeId>,
     /// When each peer's clock was last reported to be ahead.
     clock_warned_at: BTreeMap<Origin, WallMs>,
@@ -74,7 +75,7 @@ impl State {
         self.report_memory();
         self.report_joining();
         self.report_unlinked();
-        self.report_shortfall();
+        self.report_startup_wait();
         // A tool serves nobody, and its command reports an outage.
         if !self.is_tool() {
             self.report_majority();
@@ -95,13 +96,16 @@ impl State {
         }
     }
 
-    fn report_shortfall(&mut self) {
-        let shortfall = self
-            .quorum_shortfall()
-            .filter(|_| self.uptime.round() >= UNLINKED_ROUNDS);
-        if std::mem::replace(&mut self.notices.shortfall, shortfall) != shortfall {
-            self.events
-                .extend(shortfall.map(StateEvent::AwaitingStartupQuorum));
+    /// The reasons for which seeds fail can change with every probe, so changes are reported at intervals.
+    fn report_startup_wait(&mut self) {
+        let round = self.uptime.round();
+        let last = self.notices.wait.as_ref();
+        if round >= last.map_or(0, |(_, at)| *at) + UNLINKED_ROUNDS
+            && let Some(wait) = self.startup_wait()
+            && last.is_none_or(|(reported, _)| *reported != wait)
+        {
+            self.notices.wait = Some((wait.clone(), round));
+            self.events.push_back(StateEvent::Waiting(wait));
         }
     }
 

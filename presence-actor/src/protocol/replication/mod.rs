@@ -20,6 +20,7 @@ mod repairs;
 pub(crate) mod snapshot_load;
 pub(crate) mod snapshot_send;
 pub(crate) mod startup_quorum;
+pub(crate) mod startup_wait;
 mod tombstones;
 mod transmit;
 pub(crate) mod write_mark;

@@ -2,11 +2,12 @@
 //!
 //! A node is ready once it is [within a second](super::lag) of at least half of the ready peers, so
 //! that neither a stale peer nor a slow one decides. It must also have contacted all nodes that they
-//! knew and have their subscriptions, so that messages reach everyone. A node that finds no ready peer may start a new cluster. In both cases it may
-//! first need a startup quorum ([`startup_quorum`](super::startup_quorum)).
+//! knew and have their subscriptions, so that messages reach everyone. A node that finds no ready peer founds a
+//! cluster, unless it must [wait](super::startup_wait). In both cases it may first need a
+//! [startup quorum](super::startup_quorum).
 //!
 //! When several nodes start together and none is ready, the one with the smallest name starts the
-//! cluster and the others catch up with it. That node waits before it starts the cluster: the
+//! cluster and the others catch up with it. A node without seeds does so whatever its name. That node waits before it starts the cluster: the
 //! starting nodes may be replacing dead seeds of a running cluster, whose surviving nodes need time
 //! to find them. Starting too early loses no data, because replicas merge whenever they meet.
 //! However, readiness is then reported too soon, and a key has two home nodes until the merge.
@@ -15,7 +16,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use headcount_cluster::primitives::timing::DISCOVERY_ROUNDS;
-use headcount_cluster::{NodeId, Origin};
+use headcount_cluster::{FoundingObstacle, NodeId, Origin};
 
 use super::startup_quorum::StartupQuorum;
 use crate::protocol::peers::Peer;
@@ -41,7 +42,8 @@ pub enum ReadyBy {
     /// It is the first node of the cluster: it has no seeds, or it started together with other
     /// nodes, and no older node found them within fifteen gossip intervals.
     First,
-    /// It reached none of its seeds in time, or all those that it reached have left.
+    /// It is the only running node at its seeds, most of which are on its own machine, or an operator
+    /// has told it to proceed.
     Alone {
         /// Each seed that this node tried, with the reason why it could not be reached.
         tried: Vec<(String, String)>,
@@ -66,6 +68,9 @@ pub(crate) struct Readiness {
     /// Set once every seed has been tried.
     seeds_tried: Option<SeedsTried>,
     pub(super) alone: Option<Vec<(String, String)>>,
+    /// Whether no seeds are configured.
+    pub(crate) is_seedless: bool,
+    pub(super) founding_obstacle: Option<FoundingObstacle>,
     /// The gossip round until which this node starts no cluster, because an unknown node has
     /// contacted it.
     introduction_deadline: u64,
@@ -250,17 +255,18 @@ impl State {
         self.uptime.round() < *self.readiness.vote_deadline.get_or_insert(deadline)
     }
 
+    /// The peers from which this node can load the data.
+    pub(super) fn established_ready_peers(&self) -> impl Iterator<Item = &Peer> + Clone {
+        let ready = self.readiness.ready_peers.iter();
+        let ready = ready.filter_map(|origin| self.peers.get(origin));
+        ready.filter(|peer| !peer.is_tool() && peer.is_established())
+    }
+
     fn evaluate_readiness(&self) -> Option<ReadyBy> {
         if self.snapshot_loader.is_active() || self.awaits_clocks() {
             return None;
         }
-        let ready = self
-            .readiness
-            .ready_peers
-            .iter()
-            .filter_map(|origin| self.peers.get(origin))
-            .filter(|peer| !peer.is_tool());
-        let ready = ready.filter(|peer| peer.is_established());
+        let ready = self.established_ready_peers();
         let peers = ready.clone().count();
         if peers > 0 {
             let has_caught_up = |peer: &&Peer| self.lag.has_caught_up_with(peer.member.origin());
@@ -278,7 +284,9 @@ impl State {
                 peer: source.member.node.clone(),
             });
         }
-        if self.uptime.round() < self.readiness.introduction_deadline {
+        let is_blocked =
+            self.readiness.founding_obstacle.is_some() && !self.readiness.is_quorum_waived();
+        if is_blocked || self.uptime.round() < self.readiness.introduction_deadline {
             return None;
         }
         let established = || self.peers.counted().filter(|peer| peer.is_established());
@@ -319,7 +327,10 @@ impl State {
         }
         // This runs after every frame, so check first the cheapest condition, which fails on all
         // nodes but one.
-        if !established().all(|peer| Some(&peer.member.node) > self.node.as_ref()) {
+        let is_designated = self.readiness.is_seedless && self.limits.cluster_size == 0
+            || self.readiness.is_quorum_waived();
+        if !is_designated && !established().all(|peer| Some(&peer.member.node) > self.node.as_ref())
+        {
             return None;
         }
         let up = self.peers.counted().filter(|peer| peer.up).count();

@@ -32,7 +32,19 @@ pub struct QuorumShortfall {
     connected: usize,
     needed: usize,
     size: usize,
-    pub(crate) is_refused: bool,
+    is_refused: bool,
+}
+
+impl QuorumShortfall {
+    pub(super) fn remedy(self) -> &'static str {
+        if self.is_refused {
+            "Give this node the keys and settings of the nodes that are ready. Do not restart those: they have the data"
+        } else {
+            "Start the nodes that are not running, or correct this node's seeds, keys and ports. If the cluster has \
+             shrunk, lower `cluster_size`. If the others are permanently lost, `headcount ask ADDRESS PROCEED` lets \
+             this node continue without their data"
+        }
+    }
 }
 
 impl fmt::Display for QuorumShortfall {
@@ -58,7 +70,7 @@ impl fmt::Display for QuorumShortfall {
 
 impl State {
     /// How far this node is from its startup quorum, or `None` if it is not waiting for one.
-    pub fn quorum_shortfall(&self) -> Option<QuorumShortfall> {
+    pub(super) fn quorum_shortfall(&self) -> Option<QuorumShortfall> {
         let size = self.limits.cluster_size;
         if size == 0
             || self.is_tool()
@@ -85,18 +97,6 @@ impl State {
             size,
             is_refused,
         })
-    }
-
-    /// Lets this node proceed without the rest of its cluster. Returns whether it was waiting.
-    pub fn proceed(&mut self) -> bool {
-        let had_waited = self.quorum_shortfall().is_some() || self.awaits_first_leader();
-        if had_waited {
-            self.readiness.startup_quorum.is_waived = true;
-            self.readiness.alone.get_or_insert_default();
-            self.update_readiness();
-            self.invalidate_view();
-        }
-        had_waited
     }
 
     pub(crate) fn handle_refused(&mut self) {

@@ -154,9 +154,9 @@ impl HttpHandler {
 
     fn readiness(&self) -> Response<Full<Bytes>> {
         let health = self.node.health();
-        let text = match (health.readiness_problem(), self.node.quorum_shortfall()) {
+        let text = match (health.readiness_problem(), self.node.startup_wait()) {
             (None, _) => "ready\n".to_owned(),
-            (Some(_), Some(shortfall)) => format!("joining: this node {shortfall}\n"),
+            (Some(_), Some(wait)) => format!("joining: this node {wait}. {}.\n", wait.remedy()),
             (Some(Condition::Joining), None) => "joining\n".to_owned(),
             (Some(condition), None) => {
                 format!("{}: {}\n", condition.name(), condition.description())

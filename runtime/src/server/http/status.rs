@@ -142,7 +142,7 @@ fn overview(node: &Node) -> Bytes {
         conditions: health.conditions.iter().map(|it| it.name()).collect(),
         primary: node.primary().map(|it| it.whole().to_owned()),
         cluster_size: node.dispatcher.limits().cluster_size,
-        waits_for_quorum: node.quorum_shortfall().is_some(),
+        waits_for_quorum: node.startup_wait().is_some(),
         lacks_majority: node.shared.read(|state, _| state.lacks_majority()),
         refused_seconds_ago: node
             .member_cache

@@ -21,7 +21,9 @@ use headcount_cluster::core::tcp_fallback::{GossipRoute, TcpFallback};
 use headcount_cluster::core::{Core, DialResult, Output, Phase};
 use headcount_cluster::link::frame::ControlFrame;
 use headcount_cluster::link::handshake::{Hello, HelloReply, Intent, PROTOCOL_MAX};
-use headcount_cluster::{Class, ClusterClock, ClusterConfig, ClusterEvent, Link, WallClock};
+use headcount_cluster::{
+    Class, ClusterClock, ClusterConfig, ClusterEvent, ClusterIdentity, Link, WallClock,
+};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
@@ -405,7 +407,9 @@ impl Process {
             HelloReply::Accepted { member, .. } if hello.intent == Intent::Link => {
                 Some(member.clone())
             }
-            HelloReply::Accepted { .. } | HelloReply::Refused(_) => None,
+            HelloReply::Accepted { .. } | HelloReply::Refused(_) | HelloReply::Unrelated { .. } => {
+                None
+            }
         };
         net.send(end, Segment::HelloReply(Box::new(reply)));
         let link = accepted_as.and_then(|me| {
@@ -486,6 +490,7 @@ impl Process {
                         self.machine_clock.now(),
                     );
                 }
+                Ok(ControlFrame::Identity(identity)) => self.core.handle_identity(&identity),
                 Ok(ControlFrame::CheckRequest { member, check }) => {
                     self.core.handle_check_request(now, &link, member, check);
                 }
@@ -572,6 +577,10 @@ impl Process {
         }
         if pumped.assumes_clock {
             self.core.trust_clock();
+        }
+        if pumped.is_ready {
+            self.core.establish_identity(&ClusterIdentity::default());
+            self.core.mark_ready();
         }
         for (origin, reason) in pumped.gone {
             self.core.declare_gone(from_micros(net.now), origin, reason);

@@ -48,6 +48,8 @@ pub(super) struct PumpOutput {
     pub(super) gone: Vec<(Origin, GoneReason)>,
     /// Whether the node has begun to act on its own clock, without a peer to compare with.
     pub(super) assumes_clock: bool,
+    /// Whether the node has become ready.
+    pub(super) is_ready: bool,
 }
 
 /// Schedules a timer after a delay.
@@ -174,6 +176,7 @@ impl Shell {
             }
             while let Some(event) = core.poll_event() {
                 output.assumes_clock |= event == StateEvent::ClockTrusted;
+                output.is_ready |= matches!(event, StateEvent::Ready(_));
                 if let StateEvent::DeclareGone(origin, reason) = event {
                     output.gone.push((origin, reason));
                 }

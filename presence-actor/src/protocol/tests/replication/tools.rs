@@ -44,7 +44,7 @@ fn tools_load_the_data_of_a_waiting_node_and_leave_it_waiting() {
         let outage = world.nodes[tool].outage(Access::Read);
         assert_eq!(outage, Some(Outage::NotReady));
     }
-    assert!(world.nodes[0].quorum_shortfall().is_some());
+    assert!(world.nodes[0].startup_wait().is_some());
 }
 
 #[test]

@@ -640,7 +640,7 @@ impl Session {
             let reason = self
                 .server
                 .store
-                .read(|store| store.quorum_shortfall())
+                .read(|store| store.startup_wait())
                 .map_or("has not joined its cluster yet".to_owned(), |reason| {
                     reason.to_string()
                 });

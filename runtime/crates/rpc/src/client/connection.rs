@@ -144,6 +144,7 @@ impl ClientConnection {
                         | ControlFrame::Ping(_)
                         | ControlFrame::Pong { .. }
                         | ControlFrame::Gossip(_)
+                        | ControlFrame::Identity(_)
                         | ControlFrame::CheckRequest { .. }
                         | ControlFrame::CheckConfirmed { .. } => {}
                     },

@@ -23,6 +23,7 @@ pub mod subscriptions;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_cluster::ClusterId;
 pub use headcount_presence::api::tokenizer;
 use headcount_presence::{Error, Presence, Reply};
 
@@ -60,6 +61,14 @@ pub trait ConsoleNode: Sync {
     /// Stops waiting for the rest of the cluster. Returns whether the node was waiting.
     fn proceed(&self) -> bool {
         false
+    }
+
+    /// Merges with another cluster (`MERGE`).
+    ///
+    /// # Errors
+    /// A message that explains why nothing has changed.
+    fn merge(&self, _other: ClusterId) -> Result<(), String> {
+        Err("the Redis backend has no clusters to merge".to_owned())
     }
 
     /// Waits until the given number of nodes have all current data on disk.
@@ -104,8 +113,8 @@ impl ConsoleNode for Node {
             &self.absent_disks(),
             self.voters().as_ref(),
         );
-        Ok(match self.quorum_shortfall() {
-            Some(shortfall) => lines.replacen('\n', &format!("  {shortfall}\n"), 1),
+        Ok(match self.startup_wait() {
+            Some(wait) => lines.replacen('\n', &format!("  {wait}\n"), 1),
             None => lines,
         })
     }
@@ -116,6 +125,10 @@ impl ConsoleNode for Node {
 
     fn proceed(&self) -> bool {
         self.proceed()
+    }
+
+    fn merge(&self, other: ClusterId) -> Result<(), String> {
+        self.merge(other).map_err(|reason| reason.to_string())
     }
 
     async fn save(&self, nodes: usize) -> Result<(), String> {
@@ -209,6 +222,10 @@ pub async fn execute<N: ConsoleNode>(
                 "ERR cannot forget {}: {reason}",
                 reply::quote_if_needed(name.as_bytes())
             )),
+        },
+        ConsoleRequest::Merge(other) => match node.merge(other) {
+            Ok(()) => reply::render(&Reply::Ok),
+            Err(reason) => reply::error(&format!("ERR cannot merge: {reason}")),
         },
         ConsoleRequest::Proceed if node.proceed() => reply::render(&Reply::Ok),
         ConsoleRequest::Proceed => {

@@ -41,7 +41,7 @@ Queries    PRESENCES topic, PRESENCECOUNT topic, PRESENCEOF topic key, PRESENCEP
            Not with the Redis backend or without feature resp.
 Cluster    MEMBERS, FORGET name (removes a node that will not return), STATS, DIGEST, PING \
                         [message],
-           PROCEED (stops waiting for the startup quorum),
+           PROCEED (stops waiting for other nodes), MERGE id (merges with another cluster),
            SAVE [nodes] (waits until this node, or that many nodes, have all writes on disk)
 Actors     ACTORS (the hosts of each kind), ACTORS FAILED, ACTORS RESTART kind [id], ACTORS \
                         DISCARD kind id,

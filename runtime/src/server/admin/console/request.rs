@@ -7,6 +7,7 @@
 use std::num::NonZeroUsize;
 
 use bytes::Bytes;
+use headcount_cluster::ClusterId;
 use headcount_presence::internal::client_presence_location;
 
 use super::actors::ActorsCommand;
@@ -38,6 +39,8 @@ pub enum ConsoleRequest {
     Forget(String),
     /// Stops waiting for the rest of the cluster.
     Proceed,
+    /// Merges with another cluster.
+    Merge(ClusterId),
     /// Waits until this many nodes have all current data on disk.
     Save(usize),
     Actors(ActorsCommand),
@@ -66,6 +69,7 @@ impl ConsoleRequest {
             | Self::Members
             | Self::Forget(_)
             | Self::Proceed
+            | Self::Merge(_)
             | Self::Stats
             | Self::Ping(_)
             | Self::Help
@@ -106,6 +110,7 @@ impl ConsoleRequest {
             | Self::Unsubscribe(..)
             | Self::Forget(_)
             | Self::Proceed
+            | Self::Merge(_)
             | Self::Save(_)
             | Self::Actors(_)
             | Self::Quit => false,
@@ -138,6 +143,7 @@ impl ConsoleRequest {
             ("stats" | "info", 0) => Self::Stats,
             ("info", 1..) => fall_through(parts, Error::WrongArity { command: name })?,
             ("proceed", 0) => Self::Proceed,
+            ("merge", 1) => Self::Merge(parse_cluster_id(&args[0])?),
             ("save", 0) => Self::Save(1),
             ("save", 1) => Self::Save(
                 String::from_utf8_lossy(&args[0])
@@ -152,7 +158,8 @@ impl ConsoleRequest {
             ("quit" | "exit", 0) => Self::Quit,
             (
                 "owned" | "atomic" | "subscribe" | "psubscribe" | "members" | "forget" | "stats"
-                | "digest" | "proceed" | "save" | "ping" | "quit" | "exit" | "track" | "untrack",
+                | "digest" | "proceed" | "merge" | "save" | "ping" | "quit" | "exit" | "track"
+                | "untrack",
                 _,
             ) => {
                 return Err(Error::WrongArity { command: name });
@@ -214,6 +221,11 @@ fn parse_track(
     }
 }
 
+fn parse_cluster_id(text: &[u8]) -> Result<ClusterId, Error> {
+    let id = String::from_utf8_lossy(text).parse();
+    id.map_err(|_| Error::Syntax)
+}
+
 /// Parses the command after `ATOMIC`. Only counter commands are accepted, because the prefix would
 /// not affect others.
 fn parse_atomic(args: &[Bytes]) -> Result<ConsoleRequest, Error> {
@@ -265,6 +277,7 @@ mod tests {
             ),
             ("MEMBERS", ConsoleRequest::Members),
             ("FORGET pod-1", ConsoleRequest::Forget("pod-1".into())),
+            ("MERGE 1f", ConsoleRequest::Merge("1f".parse().unwrap())),
             ("PING", ConsoleRequest::Ping(None)),
             ("PING hi", ConsoleRequest::Ping(Some("hi".into()))),
             ("exit", ConsoleRequest::Quit),

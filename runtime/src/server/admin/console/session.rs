@@ -64,10 +64,10 @@ impl AdminSession {
         };
         let result = match ConsoleRequest::parse(&args) {
             Ok(request) if request.needs_ready() && !self.node.is_ready() => {
-                let reason = self.node.quorum_shortfall().map_or_else(
-                    || "is still joining".to_owned(),
-                    |shortfall| shortfall.to_string(),
-                );
+                let reason = self
+                    .node
+                    .startup_wait()
+                    .map_or_else(|| "is still joining".to_owned(), |wait| wait.to_string());
                 return reply::error(&format!(
                     "LOADING this node {reason}; use a node that is ready"
                 ));

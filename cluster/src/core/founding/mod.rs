@@ -1,0 +1,174 @@
+//! Founding: whether a node that has found no ready peer may start a cluster.
+//!
+//! A new cluster is empty and reports that it is ready, so a deploy would replace the running nodes
+//! with it. Reaching nobody does not show that nobody runs: the seeds may be mistyped, or cut off.
+//! A node therefore founds a cluster only if it sees most of its seeds' machines, and has no other
+//! evidence of a running one. It keeps probing meanwhile, because a running node may yet answer.
+//!
+//! The layer above chooses the founder, and an operator can override every obstacle there.
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::net::SocketAddr;
+
+use super::seeds::SeedCensus;
+use super::{Core, Phase};
+use crate::event::ClusterEvent;
+use crate::primitives::id::NodeId;
+use crate::primitives::identity::ClusterId;
+use crate::primitives::member::Member;
+
+/// The most missing seeds that a description names.
+const MAX_NAMED_SEEDS: usize = 5;
+
+/// Why a node must not found a cluster. Its `Display` continues "this node".
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FoundingObstacle {
+    /// At most half of its seeds' machines are present.
+    SeedsMissing(SeedCensus),
+    /// A seed leads to a cluster that may or may not be this node's.
+    OtherCluster {
+        /// The address of its node.
+        addr: SocketAddr,
+        /// Its id.
+        id: ClusterId,
+    },
+    /// It has met a ready node, and has lost it before it had the data.
+    ClusterLost(NodeId),
+}
+
+impl FoundingObstacle {
+    /// What an operator should do.
+    pub fn remedy(&self) -> String {
+        match self {
+            Self::SeedsMissing(_) => "Start those nodes, or correct `seeds`, DNS or the firewall. Do not stop the \
+                nodes that are ready. If there are none, `headcount ask ADDRESS PROCEED` starts a cluster without \
+                the missing machines"
+                .to_owned(),
+            Self::OtherCluster { id, .. } => format!(
+                "Correct `seeds` or `data_dir`. If this node does belong to that cluster, `headcount ask ADDRESS \
+                 MERGE {id}` joins it, with all of this node's data"
+            ),
+            Self::ClusterLost(_) => "Start or reconnect that node. If its data is lost for good, `headcount ask \
+                ADDRESS PROCEED` starts a cluster without it"
+                .to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for FoundingObstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::SeedsMissing(census) => write!(
+                f,
+                "is waiting for its seeds: it has found no running cluster, and starts one only when it sees \
+                 most of their machines, but {census}"
+            ),
+            Self::OtherCluster { addr, id } => write!(
+                f,
+                "is waiting for its seeds: they lead to {addr}, which belongs to the cluster {id}, but this node's \
+                 other seeds or its data file suggest another cluster"
+            ),
+            Self::ClusterLost(node) => write!(
+                f,
+                "is waiting for its cluster: it has met the ready node {node}, but cannot load the data from it"
+            ),
+        }
+    }
+}
+
+impl fmt::Display for SeedCensus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let named = self.missing.iter().take(MAX_NAMED_SEEDS);
+        let mut reasons: Vec<String> = named.map(|(seed, why)| format!("{seed}: {why}")).collect();
+        if self.missing.len() > MAX_NAMED_SEEDS {
+            reasons.push(format!("{} more", self.missing.len() - MAX_NAMED_SEEDS));
+        }
+        let (present, machines) = (self.present, self.machines());
+        write!(
+            f,
+            "it sees {present} of {machines} ({})",
+            reasons.join("; ")
+        )
+    }
+}
+
+/// The evidence of a running cluster that a joining node has seen.
+#[derive(Debug, Default)]
+pub(super) struct Founding {
+    /// The last ready node that it has met.
+    last_ready: Option<NodeId>,
+    /// The ready nodes that it has met, except those that have crashed.
+    ready: Vec<Member>,
+    /// What the layer above was last told.
+    reported: Option<FoundingObstacle>,
+}
+
+impl Founding {
+    pub(super) fn record_ready(&mut self, member: &Member) {
+        self.last_ready = Some(member.node.clone());
+        self.ready.retain(|known| known.node != member.node);
+        self.ready.push(member.clone());
+    }
+
+    pub(super) fn record_crash(&mut self, member: &Member) {
+        self.ready.retain(|known| known != member);
+    }
+
+    pub(super) fn has_met_ready_node(&self) -> bool {
+        self.last_ready.is_some()
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.reported.is_some()
+    }
+}
+
+impl Core {
+    /// Tells the layer above if the obstacle has changed.
+    pub(super) fn report_founding_obstacle(&mut self) {
+        if self.phase != Phase::Running || self.is_ready() {
+            return;
+        }
+        let obstacle = self.founding_obstacle();
+        if obstacle != self.founding.reported {
+            self.founding.reported.clone_from(&obstacle);
+            self.emit(ClusterEvent::Founding(obstacle));
+        }
+    }
+
+    fn founding_obstacle(&self) -> Option<FoundingObstacle> {
+        if self.me.node.is_tool() {
+            return None;
+        }
+        if let Some((addr, id)) = self.possible_cluster() {
+            return Some(FoundingObstacle::OtherCluster { addr, id });
+        }
+        // The startup quorum of the layer above replaces the other rules.
+        if self.config.cluster_size > 0 {
+            return None;
+        }
+        if let Some(node) = self.lost_ready_node() {
+            return Some(FoundingObstacle::ClusterLost(node.clone()));
+        }
+        let census = self.seed_census();
+        (!census.has_majority()).then_some(FoundingObstacle::SeedsMissing(census))
+    }
+
+    /// A ready node that may still be running, or may return with its file. The latter does not
+    /// hold up a group of nodes, which may be all that is left. Nor does it on loopback, where a
+    /// founder finds the files of stopped nodes.
+    fn lost_ready_node(&self) -> Option<&NodeId> {
+        let is_member = |ready: &&Member| {
+            let known = self.membership.member(&ready.node);
+            known.is_some_and(|(member, _)| member == *ready)
+        };
+        let member = self.founding.ready.iter().find(is_member);
+        let is_alone = self.links().all(|link| link.peer().node.is_tool());
+        let stopped = self.founding.last_ready.as_ref();
+        let stopped = stopped.filter(|_| is_alone && !self.me.addr.ip().is_loopback());
+        member.map(|it| &it.node).or(stopped)
+    }
+}

@@ -1,0 +1,222 @@
+//! The machines that the seeds name, and the nodes that they lead to.
+//!
+//! Each resolved IP address is one machine, whatever its ports, and so is each name that does not
+//! resolve. Loopback addresses belong to this node's own machine.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use super::{ProbeOutcome, Seed};
+use crate::core::Core;
+use crate::link::Link;
+use crate::primitives::addr::canonical;
+use crate::primitives::member::Member;
+use crate::primitives::ports;
+use crate::primitives::seed_digest::SeedDigest;
+
+/// How many of the seeds' machines are present, that is, run this node or a linked one at a seed's
+/// port.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SeedCensus {
+    /// How many are present.
+    pub present: usize,
+    /// The address or name of each of the others, and why it is not present.
+    pub missing: Vec<(String, String)>,
+    /// A host name among the seeds that has listed this node only since it became ready.
+    pub late_name: Option<String>,
+}
+
+impl SeedCensus {
+    /// How many machines the seeds name.
+    pub fn machines(&self) -> usize {
+        self.present + self.missing.len()
+    }
+
+    /// Whether more than half are present, or there are no seeds.
+    pub fn has_majority(&self) -> bool {
+        self.missing.is_empty() || self.present > self.missing.len()
+    }
+}
+
+/// What a node knows about the addresses of one seed.
+#[derive(Debug, Default)]
+pub(super) struct Resolution {
+    /// The addresses of the last successful lookup, each with the outcome of its last probe.
+    addrs: BTreeMap<SocketAddr, Option<ProbeOutcome>>,
+    /// Why the last lookup failed.
+    error: Option<String>,
+    /// Whether it has had this node's address while the node was not ready.
+    has_listed_joining_node: bool,
+}
+
+impl Resolution {
+    /// An IP address is known before the first probe, whose hello has the digest of all seeds.
+    pub(super) fn new(host_port: &str, spare_ports: u16) -> Self {
+        let first = host_port.parse().ok().map(canonical);
+        let addrs = first
+            .into_iter()
+            .flat_map(|it| ports::addrs(it, spare_ports));
+        Self {
+            addrs: addrs.map(|addr| (addr, None)).collect(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn record_addrs(&mut self, addrs: &[SocketAddr], joining: Option<SocketAddr>) {
+        let mut known = std::mem::take(&mut self.addrs);
+        let with_outcome = |addr: &SocketAddr| (*addr, known.remove(addr).flatten());
+        self.addrs = addrs.iter().map(with_outcome).collect();
+        self.error = None;
+        self.has_listed_joining_node |= joining.is_some_and(|me| self.addrs.contains_key(&me));
+    }
+
+    pub(super) fn record_error(&mut self, error: String) {
+        self.error = Some(error);
+    }
+
+    pub(super) fn record_outcome(&mut self, addr: SocketAddr, outcome: ProbeOutcome) {
+        self.addrs.insert(addr, Some(outcome));
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Machine<'a> {
+    At(IpAddr),
+    Unresolved(&'a str),
+}
+
+/// One address of a machine.
+struct Port<'a> {
+    addr: SocketAddr,
+    outcome: Option<&'a ProbeOutcome>,
+}
+
+impl Port<'_> {
+    fn node(&self) -> Option<&Member> {
+        self.outcome?.node()
+    }
+}
+
+impl Core {
+    /// Counts the seeds' machines that are present.
+    pub fn seed_census(&self) -> SeedCensus {
+        let mut census = SeedCensus {
+            late_name: self.late_name().map(str::to_owned),
+            ..SeedCensus::default()
+        };
+        for (machine, ports) in self.seed_machines() {
+            if ports.iter().any(|it| self.is_own(it) || self.is_linked(it)) {
+                census.present += 1;
+            } else {
+                census.missing.push(self.describe_missing(&machine, &ports));
+            }
+        }
+        census
+    }
+
+    /// How many of the seeds' machines lead to a node that satisfies `is_wanted`, and how many
+    /// there are.
+    pub(in crate::core) fn count_seed_machines(
+        &self,
+        is_wanted: impl Fn(&Member) -> bool,
+    ) -> (usize, usize) {
+        let machines = self.seed_machines();
+        let is_match = |ports: &&Vec<Port<'_>>| ports.iter().filter_map(Port::node).any(&is_wanted);
+        (machines.values().filter(is_match).count(), machines.len())
+    }
+
+    /// Whether a seed leads to this node or to a linked one.
+    pub(in crate::core) fn has_present_seed(&self) -> bool {
+        self.seed_census().present > 0
+    }
+
+    pub(in crate::core) fn seed_digest(&self) -> SeedDigest {
+        let seeds = self.seeds.all.iter();
+        let addrs = seeds.map(|seed| seed.resolution.addrs.keys().copied());
+        SeedDigest::new(&self.config.seeds, addrs)
+    }
+
+    /// Whether a seed has led to a node that advertises another address, as a load balancer does.
+    pub(super) fn has_seed_alias(&self) -> bool {
+        let is_alias = |port: &Port<'_>| match port.outcome {
+            Some(ProbeOutcome::OwnAddress) => port.addr != self.me.addr,
+            Some(_) | None => port.node().is_some_and(|node| node.addr != port.addr),
+        };
+        self.seed_machines().values().flatten().any(is_alias)
+    }
+
+    fn seed_machines(&self) -> BTreeMap<Machine<'_>, Vec<Port<'_>>> {
+        let own_ip = self.me.addr.ip();
+        let is_own_family = |addr: &SocketAddr| addr.is_ipv4() == own_ip.is_ipv4();
+        let mut machines: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for seed in &self.seeds.all {
+            let Resolution { addrs, error, .. } = &seed.resolution;
+            if error.is_some() || addrs.is_empty() {
+                machines
+                    .entry(Machine::Unresolved(seed.host()))
+                    .or_default();
+                continue;
+            }
+            // A name with both kinds of address lists each of its machines twice.
+            let is_dual = addrs.keys().any(is_own_family);
+            for (addr, outcome) in addrs.iter().filter(|it| !is_dual || is_own_family(it.0)) {
+                let ip = Some(addr.ip()).filter(|ip| !ip.is_loopback());
+                let machine = Machine::At(ip.unwrap_or(own_ip));
+                machines.entry(machine).or_default().push(Port {
+                    addr: *addr,
+                    outcome: outcome.as_ref(),
+                });
+            }
+        }
+        machines
+    }
+
+    /// A machine's own host name often resolves to a loopback address on which nothing listens.
+    fn is_own(&self, port: &Port<'_>) -> bool {
+        port.outcome == Some(&ProbeOutcome::OwnAddress)
+            || port.addr == self.me.addr
+            || port.addr.ip().is_loopback() && port.addr.port() == self.me.addr.port()
+    }
+
+    fn is_linked(&self, port: &Port<'_>) -> bool {
+        let mut peers = self.links().map(Link::peer);
+        peers.any(|peer| {
+            !peer.node.is_tool() && (peer.addr == port.addr || port.node() == Some(peer))
+        })
+    }
+
+    fn describe_missing(&self, machine: &Machine<'_>, ports: &[Port<'_>]) -> (String, String) {
+        let answered = ports.iter().find(|port| port.node().is_some());
+        if let Some(port) = answered.or(ports.first()) {
+            let why = match port.outcome.map(ProbeOutcome::failure) {
+                Some(Some(why)) => why,
+                Some(None) => "it has answered, but has no link with this node".to_owned(),
+                None => "it has not answered yet".to_owned(),
+            };
+            return (port.addr.to_string(), why);
+        }
+        let mut seeds = self.seeds.all.iter();
+        let seed = seeds.find(|seed| Machine::Unresolved(seed.host()) == *machine);
+        let describe = |seed: &Seed| {
+            let why = seed.resolution.error.as_deref();
+            let why = why.unwrap_or("it has not been resolved yet");
+            (seed.name.clone(), why.to_owned())
+        };
+        seed.map(describe).unwrap_or_default()
+    }
+
+    fn late_name(&self) -> Option<&str> {
+        let is_late = |seed: &&Seed| {
+            seed.resolution.addrs.contains_key(&self.me.addr)
+                && !seed.resolution.has_listed_joining_node
+        };
+        self.seeds.all.iter().find(is_late).map(|it| &*it.name)
+    }
+}
+
+impl Seed {
+    fn host(&self) -> &str {
+        let first = ports::split(&self.name).map_or(&*self.name, |(first, _)| first);
+        first.rsplit_once(':').map_or(first, |(host, _)| host)
+    }
+}
