@@ -125,7 +125,7 @@ impl Shared {
 
     #[cold]
     pub(super) fn not_ready(&self) -> Error {
-        let reason = self.read(|state, _| state.quorum_shortfall().map(|it| it.to_string()));
+        let reason = self.read(|state, _| state.startup_wait().map(|it| it.to_string()));
         let reason = reason.unwrap_or_else(|| "is still joining its cluster".to_owned());
         Error::TryAgain(TryAgain::NotReady { reason })
     }
