@@ -8,6 +8,7 @@
 //! last handle is equivalent to a crash, and [`RedisNode::leave`] leaves gracefully.
 
 use std::fmt;
+use std::io::{self, Write as _};
 use std::sync::Arc;
 
 use headcount_cluster::MemberState;
@@ -18,12 +19,14 @@ use headcount_redis::{
 use headcount_rooms::Application;
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use headcount_rpc::Requests;
+use tracing::subscriber::NoSubscriber;
+use tracing::{Dispatch, dispatcher, warn};
 
 use crate::channel::Channel;
 use crate::config::Config;
 use crate::data::{Counter, Hash, Key, Set};
 use crate::json::Codec;
-use crate::node::{NodeBuilder, NodeError, warn_of_lost_settings};
+use crate::node::{NodeBuilder, NodeError};
 use crate::roster::{Admission, RedisAdmission, Roster, RosterServices};
 
 impl NodeBuilder {
@@ -239,5 +242,14 @@ impl RedisNode {
     /// Returns the node's metrics.
     pub fn stats(&self) -> RedisStats {
         self.inner.stats()
+    }
+}
+
+/// Logs a warning, or prints it if the program has no log.
+fn warn_of_lost_settings(message: &str) {
+    if dispatcher::get_default(Dispatch::is::<NoSubscriber>) {
+        let _ = writeln!(io::stderr(), "headcount: warning: {message}");
+    } else {
+        warn!("{message}");
     }
 }

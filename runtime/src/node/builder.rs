@@ -1,14 +1,11 @@
 //! The node builder. It has methods for the common settings, and takes all others as a [`Config`].
 //! The [`start`](crate::start) module starts the node from it.
 
-use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use headcount_cluster::ClusterKey;
 use headcount_presence::HomeRequires;
-use tracing::subscriber::NoSubscriber;
-use tracing::{Dispatch, dispatcher, warn};
 
 use crate::config::{Config, RespMode};
 
@@ -204,14 +201,5 @@ impl NodeBuilder {
     pub fn config(mut self, config: Config) -> Self {
         self.config.replace(config);
         self
-    }
-}
-
-/// Logs a warning, or prints it if the program has no log, because the cluster key may be lost.
-pub(crate) fn warn_of_lost_settings(message: &str) {
-    if dispatcher::get_default(Dispatch::is::<NoSubscriber>) {
-        let _ = writeln!(io::stderr(), "headcount: warning: {message}");
-    } else {
-        warn!("{message}");
     }
 }

@@ -45,7 +45,6 @@ use tokio::runtime::Handle;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 pub use self::builder::NodeBuilder;
-pub(crate) use self::builder::warn_of_lost_settings;
 pub use self::identity::MergeError;
 pub use self::lifecycle_results::{LeaveReport, NodeError, Ready, SaveError, StopReason};
 pub(crate) use self::members::MembershipCache;
