@@ -262,6 +262,11 @@ export class HeadcountAdapter extends ClusterAdapter {
     this.#shared = shared;
     const { connectionStateRecovery, pingInterval = 25_000, pingTimeout = 20_000 } = namespace.server.opts;
     if (connectionStateRecovery) {
+      if (shared.settings.toMembersOnly)
+        throw createError(
+          "BADOPTION",
+          "toMembersOnly has no effect with connectionStateRecovery, for which every server needs every packet; remove one of them",
+        );
       this.#sessions = new Sessions(
         shared.settings.application,
         namespace.name,

@@ -13,8 +13,8 @@ export interface AdapterOptions {
   key?: string;
   /**
    * Sends a room's packets only to servers with a member in that room. This saves traffic in a large cluster, but a
-   * client that joined in the last few milliseconds may miss a packet. It has no effect when connection state recovery
-   * is enabled. By default every server receives every packet, as with the Redis adapter.
+   * client that joined in the last few milliseconds may miss a packet. It cannot be combined with connection state
+   * recovery. By default every server receives every packet, as with the Redis adapter.
    *
    * A server that is known to be paused or cut off is still sent every packet. So is every server for a room that
    * `socketsJoin` has named in the last 30 s, because a paused one joins its clients late. `missed-packets` may then

@@ -10,6 +10,7 @@ import { pathToFileURL } from "node:url";
 import { Node } from "headcount";
 import { HeadcountDriver, HeadcountPresence, forwardWebSockets } from "headcount/colyseus";
 import { Emitter, createAdapter } from "headcount/socket.io";
+import { Server } from "socket.io";
 
 import { NODE_OPTIONS, startNode } from "../harness/nodes.mjs";
 import { freePorts } from "../harness/ports.mjs";
@@ -115,4 +116,9 @@ test("the Colyseus and Socket.IO entry points refuse what they would ignore", as
   await refuses(() => new HeadcountDriver({ seeds: [nodes] }), /takes a HeadcountPresence/);
   for (const options of [{ toMembersOnly: "false" }, { requestsTimeout: NaN }, { key: {} }])
     await refuses(() => createAdapter({}, options), new RegExp(Object.keys(options)[0]));
+});
+
+test("toMembersOnly is refused with connection state recovery, which would cancel it", async (context) => {
+  const adapter = createAdapter(await started(context, startNode()), { toMembersOnly: true });
+  await refuses(() => new Server({ adapter, connectionStateRecovery: {} }), /toMembersOnly has no effect/);
 });

@@ -81,7 +81,7 @@ export class Outbox {
     this.#membership = membership;
     this.#servers = servers;
     this.#log = log;
-    this.isSelective = toMembersOnly && !log.keepsMessages;
+    this.isSelective = toMembersOnly;
   }
 
   /** Sends a message to all relevant servers. Returns its encoded form, unless it could not be encoded. */
