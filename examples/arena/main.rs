@@ -39,6 +39,7 @@ async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Res
     let name = format!("arena-{}", address.port());
     let node = Node::builder(&name)
         .cluster("arena")
+        .save_on_leave(false) // each run starts empty
         .listen(listen)
         .seeds(seeds);
     let node = node.join_timeout(Duration::from_secs(1)).start().await?;

@@ -64,6 +64,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     let listener = TcpListener::bind(format!("127.0.0.1:{port}")).await?;
     let node = Node::builder(format!("calls-{port}"))
+        .save_on_leave(false) // each run starts empty
         .listen(listen)
         .seeds(seeds.split(','))
         .start()

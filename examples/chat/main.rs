@@ -100,6 +100,7 @@ async fn serve(port: u16, listen: String, seeds: Vec<String>) -> Result<(), BoxE
         .map_err(|error| format!("cannot serve the page at {address}: {error}"))?;
     let node = Node::builder(format!("chat-{port}"))
         .cluster("chat")
+        .save_on_leave(false) // each run starts empty
         .listen(listen)
         .seeds(seeds)
         .start()

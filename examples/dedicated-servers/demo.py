@@ -45,7 +45,7 @@ class Node:
     def __init__(self, stack: ExitStack, name: str, address: str, port: int = 0) -> None:
         command = [sys.argv[1], "node", "--no-console", "--name", name]
         command += ["--listen", address, "--resp-listen", f"{HOST}:{port}"]
-        command += ["--seeds", ",".join(SEEDS), "--join-timeout", "3s"]
+        command += ["--seeds", ",".join(SEEDS), "--join-timeout", "3s", "--save-on-leave=false"]
         log = stack.enter_context(tempfile.NamedTemporaryFile())  # noqa: SIM115
         self.process = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
         stack.callback(self.process.kill)

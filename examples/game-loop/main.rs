@@ -18,7 +18,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let others = processes::start_others()?;
     let player = processes::player();
     let server = format!("server-{player}");
-    let node = block_on(Node::builder(&server).listen(PORTS).seeds([PORTS]).start())?;
+    let builder = Node::builder(&server).save_on_leave(false); // each run starts empty
+    let node = block_on(builder.listen(PORTS).seeds([PORTS]).start())?;
     block_on(node.ready())?;
 
     let presence = node.immediate();

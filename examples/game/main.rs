@@ -49,6 +49,7 @@ async fn start(listener: TcpListener, listen: String, seeds: Vec<String>) -> Res
     let name = format!("game-{}", listener.local_addr()?.port());
     let node = Node::builder(&name)
         .cluster("game")
+        .save_on_leave(false) // each run starts empty
         .listen(listen)
         .seeds(seeds);
     let node = node.join_timeout(Duration::from_secs(1)).start().await?;

@@ -27,6 +27,7 @@ async fn main() -> ExitCode {
         // Nodes on Redis have no use for the launcher's addresses.
         if config.redis.url.is_none() {
             (config.listen, config.seeds) = (listen, seeds);
+            config.save_on_leave = false; // each run starts empty
         }
         let node = AnyNode::start(config).await?;
         println!("http://{}", listener.local_addr()?);

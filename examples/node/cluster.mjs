@@ -26,7 +26,7 @@ const servers = [];
 let isStopping = false;
 
 async function start(index) {
-  const options = { name: `server-${index + 1}`, listen: nodes[index], seeds: nodes };
+  const options = { name: `server-${index + 1}`, listen: nodes[index], seeds: nodes, saveOnLeave: false };
   const server = fork(new URL(`${process.argv[2]}/server.mjs`, import.meta.url), [pagePorts[index], JSON.stringify(options), gamePorts[index], publicPort].map(String));
   servers[index] = server;
   await once(server, "message");

@@ -32,6 +32,7 @@ impl Server {
             ("PORT", port.to_string()),
             ("HEADCOUNT_NAME", format!("lobby-{index}")),
             ("HEADCOUNT_LISTEN", address(first_node_port + index)),
+            ("HEADCOUNT_SAVE_ON_LEAVE", "false".into()),
             // A process that stalls on a busy machine must not count as failed.
             ("HEADCOUNT_DETECTION_TIME", "20s".into()),
             ("HEADCOUNT_JOIN_TIMEOUT", "2m".into()),

@@ -90,7 +90,7 @@ async fn main() -> Outcome {
     let options: Options = serde_json::from_str(&std::env::args().nth(1).ok_or("no options")?)?;
     let node = Node::builder(options.name).listen(&options.listen);
     let node = node.advertise(options.advertise).seeds(options.seeds);
-    let node = node.start().await?;
+    let node = node.save_on_leave(false).start().await?;
     node.ready().await?;
 
     let (sender, mut lines) = tokio::sync::mpsc::unbounded_channel();

@@ -24,6 +24,7 @@ fn main() -> Result<AppExit> {
     let others = processes::start_others()?;
     let player = processes::player();
     let builder = Node::builder(format!("server-{player}")).listen(PORTS);
+    let builder = builder.save_on_leave(false); // each run starts empty
     let mut app = App::new();
     app.add_plugins(ScheduleRunnerPlugin::run_loop(TICK))
         .add_plugins(HeadcountPlugin::start(builder.seeds([PORTS]))?)

@@ -100,6 +100,8 @@ pub const FLUSH_INTERVAL: Duration = Duration::from_millis(2);
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let directory = tempfile::tempdir()?;
+/// # std::env::set_current_dir(&directory)?;
 /// let seeds = ["127.0.0.1:7811", "127.0.0.1:7812"]; // the same on every node
 /// let start = |name, address| Node::builder(name).listen(address).seeds(seeds).start();
 /// let first = start("game-1", seeds[0]).await?;

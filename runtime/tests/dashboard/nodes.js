@@ -11,7 +11,7 @@ process.on("exit", () => started.forEach((node) => node.kill("SIGKILL")));
 
 /** Starts a node and waits until it is ready. */
 async function start(name, port, httpPort, seeds, settings = {}) {
-  const options = ["node", "--leave-at-eof", "--log", "error", "--name", name, "--listen", `127.0.0.1:${port}`, "--http", `127.0.0.1:${httpPort}`, "--seeds", seeds];
+  const options = ["node", "--leave-at-eof", "--save-on-leave=false", "--log", "error", "--name", name, "--listen", `127.0.0.1:${port}`, "--http", `127.0.0.1:${httpPort}`, "--seeds", seeds];
   const env = Object.fromEntries(Object.entries(process.env).filter(([variable]) => !variable.startsWith("HEADCOUNT_")));
   const node = spawn(path.join(built, "headcount"), options, { stdio: ["pipe", "pipe", "inherit"], env: { ...env, HEADCOUNT_DETECTION_TIME: "6s", ...settings } });
   node.on("error", fail);

@@ -262,6 +262,8 @@ pub struct Node {
     stdout: Receiver<String>,
     /// A file and not a pipe, so that it has all that the process logged before its last reply.
     log: tempfile::NamedTempFile,
+    /// The working directory unless the command has one, so that no process loads what another has kept.
+    _directory: tempfile::TempDir,
     /// Pub/sub messages that arrived between replies.
     messages: VecDeque<String>,
     commands_sent: u64,
@@ -271,6 +273,10 @@ impl Node {
     /// Starts a command, which may differ from the plan's own.
     pub fn spawn(plan: Plan, mut command: Command) -> Self {
         let log = tempfile::NamedTempFile::new().unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        if command.get_current_dir().is_none() {
+            command.current_dir(&directory);
+        }
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -290,6 +296,7 @@ impl Node {
             stdin,
             stdout,
             log,
+            _directory: directory,
             messages: VecDeque::new(),
             commands_sent: 0,
         }

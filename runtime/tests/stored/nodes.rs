@@ -29,6 +29,7 @@ pub(crate) async fn start_together(
     let seeds: Vec<String> = names.iter().map(|_| free_address()).collect();
     let starts = names.iter().zip(&seeds).map(|(name, address)| {
         configure(builder(name))
+            .save_on_leave(false)
             .listen(address)
             .seeds(&seeds)
             .start()

@@ -5,6 +5,7 @@ export async function openHeadcountStore({ module, hosts, ports, index, redisPor
   const inCluster = {
     listen: `${hosts.listen}:${ports[index]}`,
     advertise: `${hosts.dial}:${ports[index]}`,
+    saveOnLeave: false,
     seeds: ports.map((port) => `${hosts.dial}:${port}`),
     // The namespace is private, and the traffic of Redis is not encrypted either.
     requireKey: false,

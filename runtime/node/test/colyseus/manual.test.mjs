@@ -7,7 +7,7 @@ import { fileURLToPath } from "node:url";
 
 import { Client } from "@colyseus/sdk";
 
-import { HUNG_MS, TIMEOUT, exited, until } from "../harness/processes.mjs";
+import { HUNG_MS, TIMEOUT, exited, until, emptyDirectory } from "../harness/processes.mjs";
 import { PORT_RANGE, freePortRange, freePorts, isListening } from "../harness/ports.mjs";
 
 // Colyseus creates a second room if the first takes half a second, or if a process does not reply for two.
@@ -37,7 +37,7 @@ async function startTwice(page, pattern) {
   const [a, b] = await freePorts(2);
   let output = "";
   const processes = [a, b].map((port) => {
-    const child = spawn(process.execPath, [game, String(port)]);
+    const child = spawn(process.execPath, [game, String(port)], { cwd: emptyDirectory() });
     after(() => child.kill("SIGKILL"));
     for (const stream of [child.stdout, child.stderr]) stream.on("data", (data) => (output += data));
     return child;

@@ -15,7 +15,7 @@ const { Emitter, createAdapter } = require("headcount/socket.io");
 const { Redis } = require("ioredis");
 const { Server } = require("socket.io");
 
-const node = await Node.start({ ...options, resp: { listen: `127.0.0.1:${redisPort}` } });
+const node = await Node.start({ ...options, saveOnLeave: false, resp: { listen: `127.0.0.1:${redisPort}` } });
 await node.ready();
 
 const print = (line) => console.log(JSON.stringify(line));

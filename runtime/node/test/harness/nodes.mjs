@@ -18,6 +18,8 @@ export const NODE_OPTIONS = {
 /** Adds options to `NODE_OPTIONS`. Setting one limit keeps the others. */
 export const nodeOptions = (options = {}) => ({
   ...NODE_OPTIONS,
+  // On a fixed port, a later test could load what this node keeps.
+  ...(options.listen && { saveOnLeave: false }),
   ...options,
   limits: { ...NODE_OPTIONS.limits, ...options.limits },
 });

@@ -3,6 +3,8 @@ import assert from "node:assert/strict";
 import { execFileSync, fork } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
+import os from "node:os";
+import path from "node:path";
 import { fileURLToPath } from "node:url";
 
 import { HUNG_MS, until } from "./until.mjs";
@@ -15,6 +17,14 @@ export const TIMEOUT = { timeout: HUNG_MS + 170_000 };
 const TESTS = new URL("..", import.meta.url);
 
 const started = [];
+const directories = [];
+process.on("exit", () => directories.forEach((it) => fs.rmSync(it, { recursive: true, force: true, maxRetries: 5 })));
+
+/** Returns an empty working directory for a child, whose node would otherwise load what an earlier one has kept. */
+export function emptyDirectory() {
+  directories.push(fs.mkdtempSync(path.join(os.tmpdir(), "headcount-")));
+  return directories.at(-1);
+}
 
 export function stopAll() {
   for (const child of started) child.kill("SIGKILL");
@@ -22,7 +32,7 @@ export function stopAll() {
 
 /** Starts a script that calls `serveCommands`, by its path below `test/`. Resolves with its details and an `ask` function. */
 export async function start(script, options) {
-  const child = fork(fileURLToPath(new URL(script, TESTS)), [JSON.stringify(options)]);
+  const child = fork(fileURLToPath(new URL(script, TESTS)), [JSON.stringify(options)], { cwd: emptyDirectory() });
   started.push(child);
   const ended = once(child, "exit").then(([code]) => ({ error: `the process exited with ${code}; see its output` }));
   const nextReply = async () => {

@@ -30,6 +30,7 @@ describe("development tools", { skip: !process.env.HEADCOUNT_LONG && "needs HEAD
     const env = {
       ...Object.fromEntries(inherited),
       HEADCOUNT_LISTEN: listen,
+      HEADCOUNT_SAVE_ON_LEAVE: "false",
       NEXT_TELEMETRY_DISABLED: "1",
       NO_COLOR: "1",
     };

@@ -9,7 +9,7 @@ import { promisify } from "node:util";
 import { io as connect } from "socket.io-client";
 
 import { PORT_RANGE, freePortRange, freePorts } from "../harness/ports.mjs";
-import { TIMEOUT, exited, until } from "../harness/processes.mjs";
+import { TIMEOUT, exited, until, emptyDirectory } from "../harness/processes.mjs";
 
 const manual = fs.readFileSync(new URL("../../docs/guides/nodejs/socketio.md", import.meta.url), "utf8");
 const nodePorts = await freePortRange(10);
@@ -22,6 +22,7 @@ const scripts = [...manual.matchAll(/```js\n(.*?)```/gs)].slice(0, 2).map(([, sc
 const children = [];
 function run(script, env) {
   const child = spawn(process.execPath, [script], {
+    cwd: emptyDirectory(),
     env: { ...process.env, ...env },
     stdio: ["ignore", "pipe", "inherit"],
   });

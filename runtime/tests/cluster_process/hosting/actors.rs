@@ -63,7 +63,12 @@ async fn run_host(args: &str) {
     let args: Vec<&str> = args.splitn(5, ' ').collect();
     let (name, addresses) = (args[0], &args[1..4]);
     let node = headcount::Node::builder(name).listen(addresses[name.parse::<usize>().unwrap()]);
-    let node = node.seeds(addresses.iter().copied()).start().await.unwrap();
+    let node = node
+        .seeds(addresses.iter().copied())
+        .save_on_leave(false)
+        .start()
+        .await
+        .unwrap();
     let clocks = node.actors::<Clock>("clock");
     let _hosting = clocks
         .host_with(File::options().append(true).open(args[4]).unwrap())

@@ -107,7 +107,9 @@ async fn run_host(args: &str) {
     config.home_requires = HomeRequires::Majority;
     config.set_cluster_size(3);
     let builder = NodeBuilder::from(config).listen(addresses[name.parse::<usize>().unwrap()]);
-    let builder = builder.seeds(addresses.iter().copied());
+    let builder = builder
+        .seeds(addresses.iter().copied())
+        .save_on_leave(false);
     let node = builder.start().await.unwrap();
     let _hosting = node.actors::<Duel>("duel").host().await.unwrap();
     // Ends the line that the test harness has begun.

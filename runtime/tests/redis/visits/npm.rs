@@ -60,6 +60,7 @@ impl Driver {
             None => vec![
                 ("HEADCOUNT_LISTEN", address.clone()),
                 ("HEADCOUNT_SEEDS", addresses.join(",")),
+                ("HEADCOUNT_SAVE_ON_LEAVE", "false".to_owned()),
             ],
         };
         #[allow(clippy::disallowed_methods)] // the servers run on this machine's clock

@@ -67,8 +67,9 @@ use super::{Calls, Here, Rules};
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let seeds = ["127.0.0.1:7809", "127.0.0.1:7810"]; // the same on every node
-/// let first = Node::builder("game-1").listen(seeds[0]).seeds(seeds).start().await?;
-/// let second = Node::builder("game-2").listen(seeds[1]).seeds(seeds).start().await?;
+/// let builder = |name| Node::builder(name).seeds(seeds).save_on_leave(false); // each run starts empty
+/// let first = builder("game-1").listen(seeds[0]).start().await?;
+/// let second = builder("game-2").listen(seeds[1]).start().await?;
 /// let guilds = first.actors::<Guild>("guild");
 /// let _hosting = guilds.host().await?;
 /// assert_eq!(guilds.create("dragons").await?.ask(Deposit(5)).await?, 5);

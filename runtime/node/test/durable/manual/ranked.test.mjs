@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 
 import { PORT_RANGE, freePortRange, freePorts, isListening } from "../../harness/ports.mjs";
-import { exited, until } from "../../harness/processes.mjs";
+import { exited, until, emptyDirectory } from "../../harness/processes.mjs";
 import { Cluster, current } from "../processes/cluster.mjs";
 
 const guide = fs.readFileSync(new URL("../../../docs/guides/nodejs/colyseus-matchmaking.md", import.meta.url), "utf8");
@@ -52,6 +52,7 @@ test("players keep their tickets and their seats", async (t) => {
   const start = async () => {
     const [port] = await freePorts(1);
     const child = spawn(process.execPath, [script, String(port), children.length > 0 ? "60s" : "100ms"], {
+      cwd: emptyDirectory(),
       stdio: ["ignore", "ignore", "inherit"],
     });
     children.push(child);

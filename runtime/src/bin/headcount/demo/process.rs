@@ -64,6 +64,7 @@ impl Launcher {
         let mut command = Command::new(&self.program);
         command
             .args(["node", "--leave-at-eof", "--cluster", "demo"])
+            .arg("--save-on-leave=false")
             .arg(format!("--name={name}"))
             .arg(format!("--listen={listen}"))
             .arg(format!("--advertise={}", network.address(index)))
