@@ -4,11 +4,13 @@
 //! have stopped.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use headcount_cluster::NodeId;
 use parking_lot::Mutex;
 
 use crate::api::handle::Shared;
-use crate::protocol::{Checkpoint, Journal, LogWrite, State};
+use crate::protocol::{Checkpoint, Journal, LogWrite, SkipReason, State, UnusedFile};
 use crate::telemetry::health::DiskSpace;
 
 /// What a node with a disk has to write.
@@ -73,6 +75,49 @@ impl LogSource {
     /// Reports that a write has failed.
     pub fn report_failed(&self, write: &LogWrite) {
         self.0.write_topics(|state| state.handle_log_failed(write));
+    }
+}
+
+/// The right to merge unused files into a starting node's state.
+#[derive(Debug)]
+pub struct FileSink(pub(super) Arc<Shared>);
+
+impl FileSink {
+    /// The node's state, for reading.
+    pub fn shared(&self) -> &Shared {
+        &self.0
+    }
+
+    /// Merges a file. Returns whether it had anything new.
+    ///
+    /// # Errors
+    /// [`SkipReason`], in which case the data is unchanged.
+    pub async fn merge(&self, name: NodeId, mut file: UnusedFile) -> Result<bool, SkipReason> {
+        self.wait_until(|state| !state.is_loading()).await;
+        let is_new = self.0.write(|state, _| state.begin_file_merge(&mut file))?;
+        self.0.wake();
+        self.wait_until(|state| !state.is_loading()).await;
+        (self.0).write(|state, now| state.end_file_merge(name, file, now));
+        self.0.wake();
+        Ok(is_new)
+    }
+
+    /// See [`State::handle_log_retired`].
+    pub fn report_log_retired(&self, voter: NodeId) {
+        self.0.write(|state, _| state.handle_log_retired(voter));
+    }
+
+    /// See [`State::end_file_search`].
+    pub fn end_search(&self, failure: Option<String>) {
+        (self.0).write(|state, now| state.end_file_search(failure, now));
+        self.0.wake();
+    }
+
+    /// Waits until the condition holds, however long that takes.
+    pub async fn wait_until(&self, condition: impl Fn(&State) -> bool) {
+        /// Only bounds a single wait.
+        const TIMEOUT: Duration = Duration::from_hours(1);
+        while !self.0.wait_until(TIMEOUT, &condition).await {}
     }
 }
 

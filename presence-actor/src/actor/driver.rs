@@ -4,14 +4,15 @@
 //! only its holder can apply frames, membership changes and time. That is the presence actor, or the
 //! model of it in the simulator's core world.
 
+use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use headcount_cluster::primitives::codec::CodecError;
-use headcount_cluster::{ClusterEvent, Member, Origin, WallClock, WallMs};
+use headcount_cluster::{ClusterEvent, Member, NodeId, Origin, WallClock, WallMs};
 
-use super::disk::{DiskSources, JournalSource, LogSource};
+use super::disk::{DiskSources, FileSink, JournalSource, LogSource};
 use crate::api::batch::delegate;
 use crate::api::handle::Shared;
 use crate::protocol::{Restore, State, StateEvent, StoredLog};
@@ -51,6 +52,13 @@ impl Driver {
     fn with_state(mut state: State, clock: Arc<dyn WallClock>) -> Self {
         state.await_clock_check();
         Self(Shared::with_actor(state, clock))
+    }
+
+    /// See [`State::expect_unused_files`].
+    pub fn expect_unused_files(&self, names: BTreeSet<NodeId>) -> FileSink {
+        self.0
+            .write_topics(|state| state.expect_unused_files(names));
+        FileSink(Arc::clone(&self.0))
     }
 
     /// What handles need to read the state and to run commands.

@@ -39,7 +39,7 @@ use headcount_cluster::{
 use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
 
-pub use self::disk::{DiskBudget, DiskSources, JournalSource, LogSource};
+pub use self::disk::{DiskBudget, DiskSources, FileSink, JournalSource, LogSource};
 pub use self::driver::{Driver, Protocol};
 pub use self::lifecycle::ActorHandle;
 pub use self::mailbox::start_now;

@@ -5,6 +5,7 @@
 //! declaration order: append only, and never reorder or reuse a number. Frames are untrusted input:
 //! counts are iterated over and never used to preallocate.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use headcount_cluster::primitives::codec::{self, CodecError};
@@ -320,6 +321,18 @@ pub(crate) enum Frame {
     },
     /// The sender has found the receiver slow while a `Probe` is unanswered.
     Verdict(SlowCause),
+    /// Replaces the sender's previous report. The first on a link precedes `Hello`.
+    Files(Box<FileReport>),
+}
+
+/// The unused files in the directories of a starting node, by the names of their nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FileReport {
+    /// Those that it has yet to read.
+    pub(crate) unmerged: BTreeSet<NodeId>,
+    pub(crate) merged: BTreeSet<NodeId>,
+    /// Those whose Raft logs it has taken over and deleted.
+    pub(crate) retired_voters: BTreeSet<NodeId>,
 }
 
 /// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
@@ -548,6 +561,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::RedisRole(_)
         | Frame::Restored { .. }
         | Frame::DiskFull(_)
+        | Frame::Files(_)
         | Frame::RedisHost { .. }
         | Frame::ExpiryCheck { .. }
         | Frame::Fragment { .. }

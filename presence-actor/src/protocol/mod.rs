@@ -38,7 +38,7 @@ pub use self::consensus::{
     Confirmation, LogWrite, Remedy, RoundStart, Shortfall, StoredLog, Voters,
 };
 use self::disk::DiskState;
-pub use self::disk::{Checkpoint, Restore};
+pub use self::disk::{Checkpoint, FileOwner, FileWait, Restore, SkipReason, UnusedFile};
 use self::event::Events;
 pub use self::event::StateEvent;
 use self::maintenance::expiry::ExpiryChecks;
@@ -133,9 +133,15 @@ impl State {
     /// anti-entropy. Keep it secret if names come from untrusted input.
     pub fn clustered(me: &Member, limits: Limits, now: WallMs, seed: u64) -> Self {
         let mut state = Self::with_origin(me.origin(), Some(me.node.clone()), limits, now, seed);
-        state.atomic.primary.incarnation = Some(me.incarnation);
-        state.pubsub.expect_peers();
+        state.begin_membership(me);
         state
+    }
+
+    /// Prepares a new or restored state to run as a member of a cluster.
+    fn begin_membership(&mut self, me: &Member) {
+        self.atomic.primary.incarnation = Some(me.incarnation);
+        self.consensus = Consensus::new(me.origin());
+        self.pubsub.expect_peers();
     }
 
     fn with_origin(
@@ -283,6 +289,7 @@ impl State {
     /// Closes the node: all further commands fail. Entries are left unchanged. Subscriptions and
     /// watches end when the result is dropped, which takes long and needs no lock.
     pub fn close(&mut self) -> impl Send + use<> {
+        self.record_stop();
         self.replica.closed = true;
         self.request_acks();
         let subscriptions = self.pubsub.close(&mut self.peers);

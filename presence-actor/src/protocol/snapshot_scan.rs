@@ -159,8 +159,8 @@ impl SnapshotChunk {
         }
         // This node stores no replies to its own calls. The receiver may have stored them from
         // operations, and will not see the operation that settled them.
-        let own = (replica.origin(), own_calls_ended);
-        for (caller, through) in replies.acked_numbers().chain([own]) {
+        let own = (own_calls_ended > 0).then_some((replica.origin(), own_calls_ended));
+        for (caller, through) in replies.acked_numbers().chain(own) {
             self.push(&SnapshotPart::ResultsAcked(caller, through));
         }
         None

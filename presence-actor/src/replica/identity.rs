@@ -37,7 +37,7 @@ impl Replica {
         let seed_lists = identity.seed_lists.iter();
         for field in ids.chain(seed_lists.map(|hash| format!("{SEEDS_PREFIX}{hash:016x}"))) {
             if self.reserved_field(IDENTITY_KEY, &field).is_none() {
-                self.set_reserved_field(IDENTITY_KEY, &field, now);
+                self.set_reserved_field(IDENTITY_KEY, &field, "", now);
             }
         }
     }

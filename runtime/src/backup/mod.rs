@@ -4,8 +4,10 @@
 //!
 //! - `restore`: writing a backup into a running cluster
 //! - `actors`: the snapshots that only backup nodes have, and which actors a restore resumes
+//! - `kept_files`: the backup that the last node of a cluster on loopback keeps for the next start
 
 mod actors;
+mod kept_files;
 mod restore;
 
 use std::fmt;
@@ -22,6 +24,7 @@ use headcount_presence::internal::{Blob, Database, KeyDump};
 use headcount_presence::protocol::{Checkpoint, Restore};
 use headcount_presence::types::reserved_keys::HISTORY_PREFIX;
 
+pub(crate) use self::kept_files::KeptFiles;
 pub use self::restore::{RestoreOptions, RestoreReport};
 use crate::Node;
 use crate::config::Limits;
@@ -110,9 +113,14 @@ impl Backup {
     ) -> io::Result<usize> {
         let extension = format!("{}.partial", self.shared.read(|state, _| state.origin()));
         persistence::write_atomically_via(path, &extension, |file, temporary| {
-            self.encode(BufWriter::new(file), cluster, |bytes| {
-                progress("writing", bytes, 0);
-            })?;
+            encode(
+                &self.shared,
+                BufWriter::new(file),
+                &header(cluster),
+                |bytes| {
+                    progress("writing", bytes, 0);
+                },
+            )?;
             self.verify(|| Self::read(temporary, |done, total| progress("verifying", done, total)))
         })
     }
@@ -125,7 +133,9 @@ impl Backup {
         progress: impl Fn(&'static str, usize, usize),
     ) -> io::Result<usize> {
         let mut file = Vec::new();
-        self.encode(&mut file, cluster, |bytes| progress("writing", bytes, 0))?;
+        encode(&self.shared, &mut file, &header(cluster), |bytes| {
+            progress("writing", bytes, 0)
+        })?;
         let file = Bytes::from(file);
         let verifying = |done, total| progress("verifying", done, total);
         let keys = self.verify(|| Self::decode(&file, Path::new("-"), verifying))?;
@@ -143,31 +153,6 @@ impl Backup {
             ));
         }
         Ok(expected.0)
-    }
-
-    fn encode(
-        &self,
-        mut out: impl Write,
-        cluster: &str,
-        progress: impl Fn(usize),
-    ) -> io::Result<()> {
-        self.shared.read(|state, _| {
-            let mut checkpoint = Checkpoint::begin(state).ok_or_else(|| {
-                io::Error::other("the nodes were still merging their data; try again")
-            })?;
-            let header = format::file_header(format::DATA, cluster, NODE_NAME);
-            out.write_all(&header)?;
-            let mut length = header.len();
-            // The empty block marks the file as complete.
-            for records in std::iter::from_fn(|| checkpoint.next_records(state)).chain([Vec::new()])
-            {
-                let block = format::encode_block(length as u64, &records);
-                out.write_all(&block)?;
-                length += block.len();
-                progress(length);
-            }
-            out.flush()
-        })
     }
 
     /// The number of keys in all databases, and a checksum that also covers the internal keys.
@@ -221,6 +206,34 @@ impl fmt::Debug for Backup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Backup").finish_non_exhaustive()
     }
+}
+
+fn header(cluster: &str) -> Vec<u8> {
+    format::file_header(format::DATA, cluster, NODE_NAME)
+}
+
+/// Writes a replica as a data file. It holds the lock throughout, so the file is of one moment.
+fn encode(
+    shared: &Shared,
+    mut out: impl Write,
+    header: &[u8],
+    progress: impl Fn(usize),
+) -> io::Result<()> {
+    shared.read(|state, _| {
+        let mut checkpoint = Checkpoint::begin(state).ok_or_else(|| {
+            io::Error::other("the nodes were still merging their data; try again")
+        })?;
+        out.write_all(header)?;
+        let mut length = header.len();
+        // The empty block marks the file as complete.
+        for records in std::iter::from_fn(|| checkpoint.next_records(state)).chain([Vec::new()]) {
+            let block = format::encode_block(length as u64, &records);
+            out.write_all(&block)?;
+            length += block.len();
+            progress(length);
+        }
+        out.flush()
+    })
 }
 
 /// Whether a replica has an actor, a topic history, or a shared entry in any database.

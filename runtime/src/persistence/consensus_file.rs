@@ -5,6 +5,7 @@
 //! when the data file must be synced first.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,18 +52,11 @@ impl ConsensusFile {
             budget
                 .lock()
                 .set_length(NodeFile::Consensus, file.len() as u64);
-            let owner = Some((cluster.as_str(), node.whole()));
-            let is_whole = match format::parse(format::CONSENSUS, &Bytes::from(file), &path, owner)
-            {
-                Ok(parsed) => (parsed.blocks.iter()).all(|(_, block)| stored.read(block).is_ok()),
-                Err(DiskError::Damaged { .. }) => false,
-                Err(error) => return Err(error),
-            };
-            if !is_whole {
-                stored = StoredLog::default();
+            stored = parse(&file.into(), &path, (cluster, node.whole()))?.unwrap_or_else(|| {
                 warn!(%node, "{} is damaged and is ignored. This node votes again when it has caught up with the \
                     others; check its disk", path.display());
-            }
+                StoredLog::default()
+            });
         }
         Ok(Self {
             node: node.clone(),
@@ -157,4 +151,19 @@ impl ConsensusFile {
         (self.budget.lock()).claim(NodeFile::Consensus, file, self.length)?;
         Ok(StorageOp::Append(file, at, block))
     }
+}
+
+/// Parses the file of this cluster and node. Returns `None` if it is damaged.
+pub(super) fn parse(
+    file: &Bytes,
+    path: &Path,
+    owner: (&str, &str),
+) -> Result<Option<StoredLog>, DiskError> {
+    let mut stored = StoredLog::default();
+    let is_whole = match format::parse(format::CONSENSUS, file, path, Some(owner)) {
+        Ok(parsed) => (parsed.blocks.iter()).all(|(_, block)| stored.read(block).is_ok()),
+        Err(DiskError::Damaged { .. }) => false,
+        Err(error) => return Err(error),
+    };
+    Ok(is_whole.then_some(stored))
 }

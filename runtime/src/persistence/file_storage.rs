@@ -20,13 +20,19 @@ use super::error::DiskError;
 use super::storage::{DiskStorage, FileKind, StorageOp};
 use super::sync_times::SyncTimes;
 
-const CURRENT_FILE: &str = "data";
-const COPIES_FILE: &str = "copies";
-const CONSENSUS_FILE: &str = "consensus";
-const LOCK_FILE: &str = "lock";
+pub(super) const CURRENT_FILE: &str = "data";
+pub(super) const COPIES_FILE: &str = "copies";
+pub(super) const CONSENSUS_FILE: &str = "consensus";
+pub(super) const LOCK_FILE: &str = "lock";
+
+/// The lock beside the nodes' directories that is held while their files are merged. It is not a valid
+/// node name.
+const MERGE_LOCK_FILE: &str = "@merge";
+
+pub(super) const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long to wait for a process that has just exited to release the directory lock.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
 pub(crate) struct FileStorage {
@@ -45,22 +51,16 @@ impl FileStorage {
         let path = std::path::absolute(&path).unwrap_or(path);
         let unusable = |error| DiskError::unusable(&path, &error);
         let lock = open_lock(&path).map_err(unusable)?;
-        let deadline = Instant::now() + LOCK_TIMEOUT;
-        while let Err(error) = lock.try_lock() {
-            match error {
-                TryLockError::WouldBlock if Instant::now() < deadline => {
-                    sleep(LOCK_TIMEOUT / 100).await;
-                }
-                TryLockError::WouldBlock => return Err(DiskError::InUse { path }),
-                TryLockError::Error(error) => return Err(unusable(error)),
+        let mut deadline = Instant::now() + LOCK_TIMEOUT;
+        while !try_lock(&lock).map_err(unusable)? {
+            // A node that merges this one's file holds the lock only until it has finished.
+            if is_merging(data_dir) {
+                deadline = Instant::now() + LOCK_TIMEOUT;
             }
-        }
-        if !path.join(CURRENT_FILE).exists()
-            && let Some(other) = find_orphaned_file(data_dir)
-        {
-            warn!(%node, "this node has no data file yet, and no process is using {}. If that is its data, stop this \
-                node and restart it with its previous `name`; its file must be in the directory of that \
-                name", other.display());
+            if Instant::now() >= deadline {
+                return Err(DiskError::InUse { path });
+            }
+            sleep(LOCK_RETRY_INTERVAL).await;
         }
         Ok(Self {
             path,
@@ -170,7 +170,7 @@ impl DiskStorage for FileStorage {
 }
 
 #[allow(clippy::disallowed_methods)] // simulations use their own storage
-pub(super) async fn run_blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await?
@@ -207,18 +207,44 @@ pub(crate) fn write_atomically_via<T>(
 }
 
 /// Replaces colons, which have a special meaning to Windows, `scp` and `tar`.
-fn node_dir(data_dir: &Path, name: &str) -> PathBuf {
+pub(super) fn node_dir(data_dir: &Path, name: &str) -> PathBuf {
     data_dir.join(name.replace(':', "+"))
 }
 
-fn open_lock(folder: &Path) -> io::Result<File> {
+pub(super) fn open_lock(folder: &Path) -> io::Result<File> {
     create_dir(folder)?;
+    open_lock_file(&folder.join(LOCK_FILE))
+}
+
+/// Waits until no other node merges or writes the unused files in a directory. The result keeps them out.
+pub(super) async fn lock_for_merge(folder: &Path) -> io::Result<File> {
+    let lock = open_lock_file(&folder.join(MERGE_LOCK_FILE))?;
+    while !try_lock(&lock)? {
+        sleep(LOCK_RETRY_INTERVAL).await;
+    }
+    Ok(lock)
+}
+
+fn is_merging(folder: &Path) -> bool {
+    File::open(folder.join(MERGE_LOCK_FILE)).is_ok_and(|lock| lock.try_lock_shared().is_err())
+}
+
+/// Returns whether the lock was free.
+pub(super) fn try_lock(lock: &File) -> io::Result<bool> {
+    match lock.try_lock() {
+        Ok(()) => Ok(true),
+        Err(TryLockError::WouldBlock) => Ok(false),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+fn open_lock_file(path: &Path) -> io::Result<File> {
     // Windows cannot lock a file that is open only for appending.
     owner_only()
         .create(true)
         .truncate(false)
         .write(true)
-        .open(folder.join(LOCK_FILE))
+        .open(path)
 }
 
 /// Durably creates a directory and its missing parents.
@@ -235,7 +261,7 @@ fn create_dir(folder: &Path) -> io::Result<()> {
         .try_for_each(sync_dir)
 }
 
-fn sync_dir(folder: &Path) -> io::Result<()> {
+pub(super) fn sync_dir(folder: &Path) -> io::Result<()> {
     static WARNING: Once = Once::new();
     match open_dir(folder).and_then(|directory| directory.sync_all()) {
         Err(error) if is_unsupported(&error) => {
@@ -298,28 +324,11 @@ fn owner_only() -> OpenOptions {
     options
 }
 
-fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+pub(super) fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
     }
-}
-
-/// Finds a data file that no running node uses. A default node name changes with the host name,
-/// which orphans the file.
-fn find_orphaned_file(data_dir: &Path) -> Option<PathBuf> {
-    let folders = fs::read_dir(data_dir)
-        .ok()?
-        .flatten()
-        .map(|entry| entry.path())
-        .chain([data_dir.to_owned()]);
-    let is_used = |folder: &Path| {
-        File::open(folder.join(LOCK_FILE)).is_ok_and(|lock| lock.try_lock_shared().is_err())
-    };
-    folders
-        .filter(|folder| !is_used(folder))
-        .map(|folder| folder.join(CURRENT_FILE))
-        .find(|file| file.is_file())
 }
 
 #[cfg(all(test, target_os = "linux"))]

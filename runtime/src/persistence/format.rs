@@ -5,6 +5,8 @@
 //! writing the next, so a crash can tear only the last one. An invalid block before a valid one is
 //! therefore corruption.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -25,6 +27,18 @@ pub(crate) const VERSION: u32 = 1;
 /// A block header: the content length, the content checksum, and a checksum of those two and the
 /// block's offset.
 const BLOCK_HEADER_BYTES: usize = 24;
+
+/// More than any file's signature, version and first block.
+const MAX_HEADER_BYTES: u64 = 8 << 10;
+
+/// The first block of a file.
+#[derive(Debug)]
+pub(super) struct FileHeader {
+    pub(super) node: String,
+    pub(super) cluster: String,
+    /// The offset of the next block.
+    end: usize,
+}
 
 /// The valid part of a file.
 #[derive(Debug)]
@@ -62,50 +76,31 @@ pub(crate) fn encode_block(at: u64, content: &[u8]) -> Vec<u8> {
 /// Parses and verifies a node's data file, omitting a torn tail. `owner` is the cluster and the node
 /// that must have written it.
 pub(crate) fn parse(
-    Signature(signature): Signature,
+    signature: Signature,
     file: &Bytes,
     path: &Path,
     owner: Option<(&str, &str)>,
 ) -> Result<ParsedFile, DiskError> {
+    let header = parse_header(signature, file, path)?;
     let path = || path.to_owned();
     let damaged = |at, is_whole_before| DiskError::Damaged {
         path: path(),
         at,
         is_whole_before,
     };
-    let version = file
-        .strip_prefix(signature)
-        .and_then(<[u8]>::first_chunk)
-        .ok_or_else(|| damaged(0, false))?;
-    let (mut at, version) = (
-        signature.len() + version.len(),
-        u32::from_le_bytes(*version),
-    );
-    if version != VERSION {
-        return Err(DiskError::UnknownVersion {
+    if owner.is_some_and(|(cluster, _)| header.cluster != cluster) {
+        return Err(DiskError::OtherCluster {
             path: path(),
-            version,
+            cluster: header.cluster,
         });
     }
-    let names = block_at(file, at).ok_or_else(|| damaged(at, false))?;
-    match String::from_utf8_lossy(names)
-        .split_once(' ')
-        .ok_or_else(|| damaged(at, false))?
-    {
-        (_, other) if owner.is_some_and(|(cluster, _)| other != cluster) => {
-            return Err(DiskError::OtherCluster {
-                path: path(),
-                cluster: other.into(),
-            });
-        }
-        (other, _) if owner.is_some_and(|(_, node)| other != node) => {
-            return Err(DiskError::OtherNode {
-                path: path(),
-                node: other.into(),
-            });
-        }
-        _ => at += BLOCK_HEADER_BYTES + names.len(),
+    if owner.is_some_and(|(_, node)| header.node != node) {
+        return Err(DiskError::OtherNode {
+            path: path(),
+            node: header.node,
+        });
     }
+    let mut at = header.end;
     let (mut blocks, mut complete_from) = (Vec::new(), None);
     while let Some(content) = block_at(file, at) {
         blocks.push((at, file.slice_ref(content)));
@@ -120,6 +115,49 @@ pub(crate) fn parse(
         blocks,
         complete_from,
         length: at,
+    })
+}
+
+/// Reads only the header of a data file. It blocks.
+pub(super) fn read_header(path: &Path) -> Result<FileHeader, DiskError> {
+    let mut start = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(MAX_HEADER_BYTES).read_to_end(&mut start))
+        .map_err(|error| DiskError::unusable(path, &error))?;
+    parse_header(DATA, &start, path)
+}
+
+fn parse_header(
+    Signature(signature): Signature,
+    file: &[u8],
+    path: &Path,
+) -> Result<FileHeader, DiskError> {
+    let damaged = |at| DiskError::Damaged {
+        path: path.to_owned(),
+        at,
+        is_whole_before: false,
+    };
+    let version = file
+        .strip_prefix(signature)
+        .and_then(<[u8]>::first_chunk)
+        .ok_or_else(|| damaged(0))?;
+    let (at, version) = (
+        signature.len() + version.len(),
+        u32::from_le_bytes(*version),
+    );
+    if version != VERSION {
+        return Err(DiskError::UnknownVersion {
+            path: path.to_owned(),
+            version,
+        });
+    }
+    let block = block_at(file, at).ok_or_else(|| damaged(at))?;
+    let names = String::from_utf8_lossy(block);
+    let (node, cluster) = names.split_once(' ').ok_or_else(|| damaged(at))?;
+    Ok(FileHeader {
+        node: node.to_owned(),
+        cluster: cluster.to_owned(),
+        end: at + BLOCK_HEADER_BYTES + block.len(),
     })
 }
 

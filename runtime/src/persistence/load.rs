@@ -1,6 +1,8 @@
 //! Loading the data file at startup. The file is modified only after all of it has been parsed
 //! successfully.
 
+use std::path::Path;
+
 use bytes::Bytes;
 use headcount_cluster::ClusterConfig;
 use headcount_presence::protocol::Restore;
@@ -49,11 +51,7 @@ pub(crate) async fn read(
         length,
         ..
     } = parsed;
-    replay(parsed, restore, |_| ()).map_err(|at| DiskError::Damaged {
-        path: path.clone(),
-        at,
-        is_whole_before: at >= complete_from,
-    })?;
+    apply(parsed, restore, &path)?;
     // The last writes of a killed process may still be only in the page cache.
     let ops = vec![
         StorageOp::Discard,
@@ -74,6 +72,20 @@ pub(crate) async fn read(
         length: length as u64,
         checkpoint_bytes: complete_from as u64,
         budget: SharedBudget::default(),
+    })
+}
+
+/// Applies the records of the file at `path`.
+pub(super) fn apply(
+    file: format::ParsedFile,
+    restore: &mut Restore,
+    path: &Path,
+) -> Result<(), DiskError> {
+    let complete_from = file.complete_from;
+    replay(file, restore, |_| ()).map_err(|at| DiskError::Damaged {
+        path: path.to_owned(),
+        at,
+        is_whole_before: at >= complete_from,
     })
 }
 

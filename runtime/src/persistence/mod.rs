@@ -11,6 +11,8 @@
 //!   reserve; `flush_copies`: copies from before a `FLUSHALL`
 //! - `copies_file`: a second file, with the actor snapshots that this node stores as a backup node
 //! - `consensus_file`: a third file, with the Raft log
+//! - `unused_files`: merging the files of stopped nodes before a cluster is founded; `node_dirs`:
+//!   those in `data_dir`; `kept_dir`: those that nodes without a `data_dir` have kept
 
 mod consensus_file;
 mod copies_file;
@@ -20,18 +22,23 @@ mod file_storage;
 pub(crate) mod flush_copies;
 pub(crate) mod format;
 mod free_space;
+mod kept_dir;
 mod load;
+mod node_dirs;
 mod storage;
 mod sync_times;
 #[cfg(test)]
 mod tests;
+mod unused_files;
 mod writer;
 
 pub(crate) use self::consensus_file::ConsensusFile;
 pub(crate) use self::copies_file::CopiesFile;
 pub use self::error::DiskError;
-pub(crate) use self::file_storage::{FileStorage, write_atomically_via};
+pub(crate) use self::file_storage::{FileStorage, run_blocking, write_atomically_via};
+pub(crate) use self::kept_dir::KeptDir;
 pub(crate) use self::load::{read, replay};
 pub use self::storage::{DiskStorage, FileKind, StorageOp};
 pub(crate) use self::sync_times::SyncTimes;
+pub(crate) use self::unused_files::{FileMerger, FileSources};
 pub(crate) use self::writer::{DataFile, DiskHandle, DiskWriter};

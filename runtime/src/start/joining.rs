@@ -11,10 +11,12 @@ use headcount_presence::actor::{Driver, JournalSource, LogSource};
 use headcount_presence::protocol::Restore;
 use tokio::sync::mpsc;
 
+use crate::backup::KeptFiles;
 use crate::config::Config;
 use crate::node::NodeError;
 use crate::persistence::{
-    self, ConsensusFile, CopiesFile, DataFile, DiskStorage, FileStorage, SyncTimes,
+    self, ConsensusFile, CopiesFile, DataFile, DiskStorage, FileMerger, FileSources, FileStorage,
+    KeptDir, SyncTimes,
 };
 use headcount_locks::lease::LeaseTiming;
 
@@ -23,6 +25,8 @@ pub(super) struct JoinConfig {
     pub(super) cluster: ClusterConfig,
     limits: Limits,
     data_dir: Option<PathBuf>,
+    /// The directory below which the last node keeps the data, if it may.
+    working_dir: Option<PathBuf>,
 }
 
 pub(super) struct Joined {
@@ -32,6 +36,8 @@ pub(super) struct Joined {
     pub(super) file: Option<(DataFile, JournalSource)>,
     pub(super) copies: Option<CopiesFile>,
     pub(super) consensus: Option<(ConsensusFile, LogSource)>,
+    pub(super) merger: Option<FileMerger>,
+    pub(super) kept: Option<KeptFiles>,
     pub(super) sync_times: Option<Arc<SyncTimes>>,
     pub(super) cluster_name: Arc<str>,
     pub(super) zone: Option<String>,
@@ -45,7 +51,23 @@ impl JoinConfig {
             cluster: config.cluster_config()?,
             limits: config.presence_limits(),
             data_dir: config.data_dir.clone(),
+            working_dir: None,
         })
+    }
+
+    /// Lets a node that runs on a real machine keep its data in the working directory, if its cluster is
+    /// on loopback and can be found again by its ports.
+    pub(super) fn allow_keeping(&mut self, config: &Config) {
+        let ClusterConfig {
+            node,
+            listen,
+            advertise,
+            ..
+        } = &self.cluster;
+        let is_loopback = listen.ip().is_loopback() && advertise.ip().is_loopback();
+        if config.save_on_leave && is_loopback && listen.port() != 0 && !node.is_tool() {
+            self.working_dir = std::env::current_dir().ok();
+        }
     }
 
     /// Joins the cluster. A `simulated` folder replaces the directory in `data_dir`.
@@ -69,12 +91,17 @@ impl JoinConfig {
             |port| FileStorage::modified_at(self.data_dir.as_deref()?, &format!("{name}:{port}"));
         let mut bound =
             Cluster::bind(self.cluster, world, |port| Reverse(modified_at(port))).await?;
+        let kept = (self.working_dir).map(|it| KeptDir::new(&it, &bound.config));
+        let real_data_dir = self.data_dir.as_deref().filter(|_| simulated.is_none());
+        let unused = FileSources::find(real_data_dir, kept.clone(), &bound.config).await;
         let Some(data_dir) = self.data_dir else {
             let (cluster, events) = Cluster::join(bound).await?;
             let driver = Driver::new(&cluster.me(), self.limits, cluster.clock(), seed);
             return Ok(Joined {
                 cluster,
                 events,
+                merger: unused.map(|it| FileMerger::new(it, &driver)),
+                kept: kept.map(KeptFiles),
                 driver,
                 file: None,
                 copies: None,
@@ -106,6 +133,8 @@ impl JoinConfig {
             consensus.warn_of_older_data();
         }
         Ok(Joined {
+            merger: unused.map(|it| FileMerger::new(it, &driver)),
+            kept: None,
             driver,
             consensus: sources.log.map(|source| (consensus, source)),
             cluster,

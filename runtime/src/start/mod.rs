@@ -86,6 +86,7 @@ impl NodeBuilder {
         config.check_start(&joining.cluster, Interface::Rust)?;
         // A port that the system chooses is no other node's seed.
         joining.cluster.listens_before_start = joining.cluster.listen.port() != 0;
+        joining.allow_keeping(&config);
         let files = open_files::raise_limit(NODE_FILES);
         if files < NODE_FILES {
             tracing::warn!(
@@ -238,6 +239,8 @@ async fn run(
         file,
         copies,
         consensus,
+        merger,
+        kept: _,
         sync_times,
         cluster_name,
         zone,
@@ -268,6 +271,7 @@ async fn run(
     let (disk, _writing) = file
         .map(|file| start_writing(&me, &shared, file, consensus))
         .unzip();
+    let _merging = merger.map(|merger| merger.spawn(disk.clone()));
     let (event_tx, presence_events) = mpsc::unbounded_channel();
     let dispatcher = Dispatcher::new(
         me.node.clone(),

@@ -23,6 +23,7 @@ mod rosters;
 mod stuck_rule;
 mod tracking;
 mod typed_data;
+mod unused_files;
 mod visits;
 
 use cluster_harness::wait;

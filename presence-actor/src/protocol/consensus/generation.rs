@@ -223,7 +223,10 @@ impl State {
     fn has_logs_of_quorum(&self) -> bool {
         let status = self.status();
         let participants = self.participants(&status);
-        let is_present = |id, _: &NodeId| participants.iter().any(|it| it.status.id == id);
+        let is_present = |id, name: &NodeId| {
+            self.consensus.retired.contains(name)
+                || participants.iter().any(|it| it.status.id == id)
+        };
         self.configurations().all(|it| it.is_quorum(is_present))
     }
 
@@ -250,6 +253,7 @@ impl State {
             // The earlier generation has survived, and this id has promised not to vote in it.
             self.discard_identity();
         }
+        self.consensus.retired.clear();
         let (known, forgotten) = (&self.consensus.known, &mut self.consensus.forgotten);
         forgotten.retain(|name| known.configuration.all_voters().any(|(_, it)| it == name));
         let leader = self.leader().and_then(|leader| self.peers.get(&leader));

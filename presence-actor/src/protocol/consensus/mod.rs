@@ -26,6 +26,7 @@ mod raft;
 mod replication;
 mod round;
 mod storage;
+mod takeover;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,7 @@ use self::round::Rounds;
 pub use self::round::{Confirmation, RoundStart};
 use self::storage::LogStorage;
 pub use self::storage::{LogWrite, StoredLog};
+pub(crate) use self::takeover::UnusedLog;
 use crate::format::consensus::{Generation, KnownVoters, Status, VoterId};
 use crate::format::wire::WireVector;
 use crate::protocol::State;
@@ -60,6 +62,8 @@ pub(crate) struct Consensus {
     handed_over: WireVector,
     /// Voters that an operator has removed with `FORGET`.
     forgotten: BTreeSet<NodeId>,
+    /// Voters whose logs a starting node has [taken over](takeover), until there is a leader.
+    retired: BTreeSet<NodeId>,
     departures: Departures,
     pub(super) has_had_leader: bool,
     /// The status that the peers were last sent.
@@ -86,6 +90,7 @@ impl Consensus {
             recoveries: 0,
             handed_over: WireVector::new(),
             forgotten: BTreeSet::new(),
+            retired: BTreeSet::new(),
             departures: Departures::new(),
             has_had_leader: false,
             announced: None,

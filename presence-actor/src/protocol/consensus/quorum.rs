@@ -242,7 +242,7 @@ impl State {
         })
     }
 
-    fn is_up(&self, name: &NodeId) -> bool {
+    pub(in crate::protocol) fn is_up(&self, name: &NodeId) -> bool {
         self.node.as_ref() == Some(name)
             || (self.peers.values()).any(|peer| peer.up && peer.member.node == *name)
     }

@@ -611,7 +611,7 @@ impl Raft {
         self.node.peers().map(|id| VoterId(id.get())).collect()
     }
 
-    fn vote_record(&self) -> LogRecord {
+    pub(super) fn vote_record(&self) -> LogRecord {
         LogRecord::Vote {
             term: self.term(),
             voted_for: self.node.voted_for().map(|id| VoterId(id.get())),

@@ -7,12 +7,15 @@
 //!
 //! `checkpoint` writes the start of a file, and `restore` reads a file. `obsolete_file` keeps an old
 //! file from undoing the restore of a backup. `full_volumes` refuses writes before the voters run
-//! out of space.
+//! out of space. `old_files` keeps nodes from founding a cluster on outdated files, and
+//! `unused_files` first merges those of stopped nodes.
 
 mod checkpoint;
 mod full_volumes;
 mod obsolete_file;
+mod old_files;
 mod restore;
+mod unused_files;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +25,10 @@ use headcount_cluster::{NodeId, Origin, StoredIdentity, WallMs};
 
 pub use self::checkpoint::Checkpoint;
 use self::full_volumes::Volumes;
+pub use self::old_files::FileWait;
 pub use self::restore::Restore;
+use self::unused_files::UnusedFiles;
+pub use self::unused_files::{FileOwner, SkipReason, UnusedFile};
 use super::State;
 use super::peers::Peer;
 use crate::format::journal::Journal;
@@ -53,6 +59,7 @@ pub(crate) struct DiskState {
     loaded_at: Option<WallMs>,
     is_obsolete: bool,
     volumes: Volumes,
+    unused: UnusedFiles,
 }
 
 impl State {
@@ -113,6 +120,7 @@ impl State {
         if self.is_persistent() {
             self.replica.register_persistent(now);
         }
+        self.review_files();
         let is_behind = |peer: &&Peer| {
             self.disk.awaited_nodes.contains(&peer.member.node)
                 && !peer.is_merged_into(&self.replica)

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use headcount_cluster::primitives::codec::{self, CodecError};
 use headcount_cluster::{GoneReason, Member, NodeId, Origin, StoredIdentity, WallMs};
 
+use super::{FileOwner, UnusedFile};
 use crate::format::encoding::op::TransactionMarker::{Begin, Commit};
 use crate::format::journal::{Journal, JournalRecord};
 use crate::format::op::{Action, Op};
-use crate::format::wire;
-use crate::protocol::State;
-use crate::protocol::consensus::Consensus;
+use crate::format::{term_origin, wire};
+use crate::protocol::{State, StoredLog};
 use crate::replica::store::authors::OriginStatus;
 use crate::telemetry::stats::Stats;
 use crate::types::limits::Limits;
@@ -116,8 +116,7 @@ impl Restore {
         self.state.disk.loaded_at = (self.state.keyspace.ledger.entries() > 0).then_some(self.now);
         self.switch_writer(me.origin());
         let mut state = self.state;
-        state.atomic.primary.incarnation = Some(me.incarnation);
-        state.consensus = Consensus::new(me.origin());
+        state.begin_membership(me);
         let replica = &mut state.replica;
         let placeholder = replica.switch_origin(me.origin());
         replica.origins.set_status(placeholder, OriginStatus::Gone);
@@ -132,6 +131,39 @@ impl Restore {
         state.events.clear();
         state.stats = Stats::default();
         state
+    }
+
+    /// Returns the contents for another node to merge, with those of the file `consensus` beside them.
+    pub fn into_unused_file(mut self, owner: FileOwner, log: StoredLog) -> UnusedFile {
+        if let Some(writer) = self.writer {
+            self.mark_gone(writer);
+        }
+        let mut state = self.state;
+        for (caller, through) in self.acked {
+            state.handle_replies_acked(caller, through);
+        }
+        let log = state.read_unused_log(log);
+        let has_ended = |origin: &Origin| {
+            state.origins.is_gone(*origin)
+                || owner == FileOwner::LastNode && !term_origin::is_term(*origin)
+        };
+        let origins = state.origins.iter().map(|(_, it)| it.origin);
+        let gone = origins.filter(|it| *it != state.origin()).filter(has_ended);
+        let mut scan =
+            (state.begin_checkpoint_scan()).expect("a state without peers loads nothing");
+        let mut chunks = VecDeque::new();
+        while !scan.is_done() {
+            chunks.push_back(state.next_chunk(&mut scan, state.batch_sizes).bytes.into());
+        }
+        UnusedFile {
+            owner,
+            chunks,
+            covered: scan.vector,
+            writers: state.writing_nodes(),
+            gone: gone.collect(),
+            restored_at: state.restored_at(),
+            log,
+        }
     }
 
     /// Takes the next operation off `rest`, which is a part of `records`.

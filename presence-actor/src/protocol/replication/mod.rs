@@ -56,6 +56,7 @@ impl State {
             (Vec::new(), Vec::new())
         };
         let restored_at = self.restored_at();
+        let files = self.begin_file_reports(member.origin());
         let peer = self.peers.get_or_add(member);
         peer.broken_links += u32::from(is_replaced || peer.interrupted_at.is_some());
         peer.open_link();
@@ -64,6 +65,9 @@ impl State {
         self.peers.queue(member.origin(), |outbox| {
             if let Some(at) = restored_at {
                 outbox.send(&Frame::Restored { at });
+            }
+            if let Some(files) = &files {
+                outbox.send(files);
             }
             outbox.send(&Frame::Hello {
                 known,

@@ -206,7 +206,7 @@ impl State {
     }
 
     pub(crate) fn update_readiness(&mut self) {
-        if self.readiness.is_ready() {
+        if self.readiness.is_ready() || self.is_file_search_due() {
             return;
         }
         if self.quorum_shortfall().is_some() {
@@ -220,6 +220,7 @@ impl State {
             return;
         }
         if let Some(by) = self.evaluate_readiness()
+            && self.files_allow(&by)
             && !self.waits_to_vote()
         {
             self.readiness.ready = Some(by.clone());
@@ -231,6 +232,30 @@ impl State {
             self.start_persistence();
             self.announce_readiness();
         }
+    }
+
+    fn files_allow(&mut self, by: &ReadyBy) -> bool {
+        match by {
+            ReadyBy::Synchronised { .. } => true,
+            ReadyBy::First | ReadyBy::Alone { .. } => {
+                self.readiness.has_loaded() || self.review_files_before_founding()
+            }
+        }
+    }
+
+    /// Whether every node at the seeds has said if it is ready.
+    pub(crate) fn has_met_all_members(&self) -> bool {
+        self.readiness.seeds_tried.is_some()
+            && (self.peers.counted()).all(|peer| !peer.up || peer.is_established())
+    }
+
+    /// Whether a running cluster would have found this node by now, and enough nodes are present to
+    /// found one.
+    pub(crate) fn has_finished_discovery(&self) -> bool {
+        let was_found = |tried: SeedsTried| self.uptime.round() >= tried.discovery_deadline;
+        (self.readiness.alone.is_some() || self.readiness.seeds_tried.is_some_and(was_found))
+            && self.readiness.founding_obstacle.is_none()
+            && self.quorum_shortfall().is_none()
     }
 
     /// Announces a change in readiness, which adds this node to all views or removes it from them.
@@ -256,7 +281,7 @@ impl State {
     }
 
     /// The peers from which this node can load the data.
-    pub(super) fn established_ready_peers(&self) -> impl Iterator<Item = &Peer> + Clone {
+    pub(crate) fn established_ready_peers(&self) -> impl Iterator<Item = &Peer> + Clone {
         let ready = self.readiness.ready_peers.iter();
         let ready = ready.filter_map(|origin| self.peers.get(origin));
         ready.filter(|peer| !peer.is_tool() && peer.is_established())

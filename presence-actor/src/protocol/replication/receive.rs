@@ -229,6 +229,7 @@ impl State {
             Frame::RedisRole(role) => self.handle_redis_role(from, role),
             Frame::RedisHost { host, port } => self.handle_redis_host(from, (host, port)),
             Frame::DiskFull(is_full) => self.handle_disk_full(from, is_full),
+            Frame::Files(report) => self.handle_file_report(from, *report),
             Frame::Slow(cause) => self.handle_slow(from, cause),
             Frame::Restored { at } => self.handle_restored(at),
             // A node that is Up here is not removed, whatever another node believes about it.

@@ -270,22 +270,37 @@ impl State {
         now: WallMs,
     ) {
         let is_first = self.keyspace.change_count == 0;
-        let merge = Some(if is_first {
+        let merge = if is_first {
             SnapshotMerge::initial(covered)
         } else {
             SnapshotMerge::new(covered, self.keyspace.seed)
-        });
+        };
+        self.load_stored(chunks, merge);
+        while self.snapshot_loader.is_merging() {
+            self.merge_or_sweep_slice(now);
+        }
+    }
+
+    /// Starts to merge a snapshot from another node's file, in slices like one from a peer.
+    pub(crate) fn begin_stored_merge(&mut self, chunks: VecDeque<Bytes>, covered: KnownVersions) {
+        assert!(!self.is_loading(), "one snapshot is loaded at a time");
+        if let Some(journal) = &mut self.replica.journal {
+            journal.add_snapshot(chunks.iter().cloned(), covered.clone());
+        }
+        self.load_stored(chunks, SnapshotMerge::new(covered, self.keyspace.seed));
+        self.abort_outgoing_snapshots();
+        self.peers.wake_shell();
+    }
+
+    fn load_stored(&mut self, chunks: VecDeque<Bytes>, merge: SnapshotMerge) {
         self.snapshot_loader.current = Some(SnapshotLoad {
             from: self.origin(),
             id: 0,
             chunks,
             bytes: 0,
             last_chunk_round: 0,
-            merge,
+            merge: Some(merge),
         });
-        while self.snapshot_loader.is_merging() {
-            self.merge_or_sweep_slice(now);
-        }
     }
 
     /// Merges one slice, and continues to the end of a folded counter.

@@ -8,7 +8,7 @@ use std::fmt;
 use headcount_cluster::FoundingObstacle;
 
 use super::startup_quorum::QuorumShortfall;
-use crate::protocol::State;
+use crate::protocol::{FileWait, State};
 
 /// What a node is waiting for before it becomes ready. Its `Display` continues "this node".
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,6 +17,8 @@ pub enum StartupWait {
     Quorum(QuorumShortfall),
     /// A ready peer, because it must not found a cluster.
     Founding(FoundingObstacle),
+    /// Data files that may be newer than those of the starting nodes.
+    Files(FileWait),
 }
 
 impl StartupWait {
@@ -25,6 +27,7 @@ impl StartupWait {
         match self {
             Self::Quorum(shortfall) => shortfall.remedy().to_owned(),
             Self::Founding(obstacle) => obstacle.remedy(),
+            Self::Files(wait) => wait.remedy(),
         }
     }
 }
@@ -34,6 +37,7 @@ impl fmt::Display for StartupWait {
         match self {
             Self::Quorum(shortfall) => shortfall.fmt(f),
             Self::Founding(obstacle) => obstacle.fmt(f),
+            Self::Files(wait) => wait.fmt(f),
         }
     }
 }
@@ -49,7 +53,9 @@ impl State {
             let obstacle = obstacle.filter(|_| self.established_ready_peers().next().is_none());
             obstacle.cloned().map(StartupWait::Founding)
         };
-        founding().or_else(|| self.quorum_shortfall().map(StartupWait::Quorum))
+        founding()
+            .or_else(|| self.quorum_shortfall().map(StartupWait::Quorum))
+            .or_else(|| self.file_wait().cloned().map(StartupWait::Files))
     }
 
     /// Lets this node proceed without the rest of its cluster. Returns whether it was waiting.

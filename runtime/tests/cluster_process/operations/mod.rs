@@ -5,6 +5,7 @@ mod backups;
 #[cfg(all(feature = "http", feature = "resp"))]
 mod deploy;
 #[cfg(feature = "resp")]
+mod files_at_start;
 mod from_0_1;
 mod full_shutdown;
 mod mixed_hosts;

@@ -1,6 +1,7 @@
 //! Tests of nodes that persist their data to a file.
 
 mod cluster;
+mod full_restarts;
 mod leaving_voters;
 mod majority;
 mod random;

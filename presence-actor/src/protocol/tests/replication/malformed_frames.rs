@@ -205,6 +205,11 @@ fn rare_frames() -> Vec<Frame> {
         Frame::AckRequest { seq: 2 },
         Frame::LeaveAck,
         Frame::DiskFull(true),
+        Frame::Files(Box::new(wire::FileReport {
+            unmerged: ["a".parse().unwrap()].into(),
+            merged: ["b".parse().unwrap()].into(),
+            retired_voters: ["b".parse().unwrap()].into(),
+        })),
         Frame::Received { count: 3 },
         Frame::ReceiptRequest { is_last: true },
         Frame::Restored { at: WallMs(1) },
@@ -292,6 +297,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::PublishReport { .. } => 54,
         Frame::Position { .. } => 55,
         Frame::Verdict(_) => 56,
+        Frame::Files(_) => 57,
     }
 }
 
@@ -303,7 +309,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=56).collect());
+    assert_eq!(kinds, (0..=57).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.

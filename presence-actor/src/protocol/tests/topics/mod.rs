@@ -8,4 +8,4 @@ mod held_packets;
 mod late_interest;
 mod link_loss;
 mod many_subscriptions;
-mod resumption;
+pub(super) mod resumption;

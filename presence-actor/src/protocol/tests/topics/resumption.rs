@@ -19,7 +19,7 @@ pub(super) const ROUNDS_UNTIL_DISCARDED: usize =
     (MAX_INTERRUPTION.as_millis() as u64 / ROUND_MS) as usize + 2;
 
 /// The queued events: a payload, `gap N`, or `gap`.
-pub(super) fn texts(mailbox: &Mailbox<Event>) -> Vec<String> {
+pub(crate) fn texts(mailbox: &Mailbox<Event>) -> Vec<String> {
     let text = |event| match event {
         Event::Message { payload, .. } => String::from_utf8(payload.to_vec()).unwrap(),
         Event::Gap { missed: Some(n) } => format!("gap {n}"),
