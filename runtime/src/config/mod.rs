@@ -122,10 +122,11 @@ pub struct Config {
     /// a restart. Host names are resolved again at each attempt. At most 64, counting each port of
     /// a range. Default: none.
     pub seeds: Vec<String>,
-    /// How long to wait for a seed to respond before continuing alone, 100 ms to 10 min. Default 10
-    /// s.
+    /// How long a seed may take to respond before the node warns, or fails with `require_join`; 100 ms
+    /// to 10 min. The first node of a machine that has most of the seeds waits this long before it
+    /// starts a cluster. Default 10 s.
     pub join_timeout: Duration,
-    /// Whether startup fails if no seed responds, instead of continuing alone. Default false.
+    /// Whether startup fails if no seed responds, instead of waiting for one. Default false.
     pub require_join: bool,
     /// The expected number of nodes, at most 500. A node is ready once more than half of them have
     /// joined. The value may differ between nodes while the cluster is being resized. Default 0: no

@@ -112,13 +112,15 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets how long the node waits for a seed to respond before it continues alone.
+    /// Sets how long a seed may take to respond before the node warns, or fails with
+    /// [`require_join`](Self::require_join). The first node of a machine that has most of the seeds
+    /// waits this long before it starts a cluster.
     pub fn join_timeout(mut self, timeout: Duration) -> Self {
         self.config.join_timeout = timeout;
         self
     }
 
-    /// Sets whether startup fails if no seed responds. Otherwise the node continues alone.
+    /// Sets whether startup fails if no seed responds. Otherwise the node keeps trying.
     pub fn require_join(mut self, require: bool) -> Self {
         self.config.require_join = require;
         self

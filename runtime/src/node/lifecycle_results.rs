@@ -12,7 +12,7 @@ use crate::persistence::DiskError;
 /// How a node became ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ready {
-    /// Whether it loaded data from a peer, was the first node, or continued alone.
+    /// Whether it loaded data from a peer, or founded the cluster.
     pub how: ReadyBy,
 }
 

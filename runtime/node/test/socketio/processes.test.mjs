@@ -62,7 +62,7 @@ test("a process exits when its server is closed before it has reached a seed", T
   // Close one server while it is contacting its seeds, and the other after it has logged that none is reachable.
   for (const [joinTimeout, awaited] of [
     ["10m", /started/],
-    ["500ms", /no seed was reached/],
+    ["500ms", /has not been reached for/],
   ]) {
     const lonely = `
       const { createAdapter } = require("headcount/socket.io");

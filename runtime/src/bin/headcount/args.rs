@@ -122,7 +122,7 @@ pub(crate) struct NodeArgs {
     /// [default: true]
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) require_key: Option<String>,
-    /// Exit if no seed is reached, instead of continuing alone
+    /// Exit if no seed is reached, instead of waiting for one
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) require_join: Option<String>,
     /// The expected number of nodes; this node is ready once more than half of them have connected
@@ -175,7 +175,7 @@ pub(crate) struct ClusterFlags {
         hide_env_values = true
     )]
     pub(crate) config: Option<PathBuf>,
-    /// How long to try to reach a seed; a node then continues alone, and other commands fail
+    /// How long to try to reach a seed; a node then warns, and other commands fail
     /// [default: 10s]
     #[arg(long, value_name = "TIME")]
     pub(crate) join_timeout: Option<String>,

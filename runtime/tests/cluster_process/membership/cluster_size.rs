@@ -25,9 +25,11 @@ fn a_node_below_cluster_size_reports_why_it_waits_and_continues_on_proceed() {
     node.logs(reason);
     assert!(!node.log().contains("continues"), "{}", node.log());
     assert_eq!(get(&http_address, "/health", "").0, 200);
-    assert_eq!(
-        get(&http_address, "/ready", ""),
-        (503, format!("joining: this node {reason}\n"))
+    let (status, text) = get(&http_address, "/ready", "");
+    assert_eq!(status, 503);
+    assert!(
+        text.starts_with(&format!("joining: this node {reason}. Start the")),
+        "{text}"
     );
     assert!(stdout_text(&ask(&node, &["MEMBERS"])).contains(reason));
     assert!(stdout_text(&ask(&node, &["SCARD", "players"])).starts_with("(error) LOADING"));

@@ -214,10 +214,13 @@ fn doctor_reports_dead_seeds_on_a_member_and_on_a_new_node() {
     a.send("QUIT\n");
     assert!(a.exit().success());
     let new = Plan::new("d").seeds([&seed]);
-    let new = new.flags(&["--join-timeout", "1s"]).start();
+    let new = new.flags(&["--join-timeout", "1s"]).spawn();
     for (node, expected) in [
         (&b, "on b, c: no seed is available, so a new or restarted"),
-        (&new, "on d: no seed is available, so this node is alone"),
+        (
+            &new,
+            "on d: the node has not loaded the cluster's data yet: it is waiting for its seeds",
+        ),
     ] {
         let expected = format!("PROBLEM  {expected}");
         blocking_until(&expected, || doctor(node).contains(&expected));
@@ -251,27 +254,24 @@ fn a_dead_seed_is_logged_once_and_does_not_block_joining() {
 }
 
 #[test]
-fn a_node_that_reaches_no_seed_warns_starts_alone_and_merges_later() {
+fn a_node_that_reaches_no_seed_says_so_and_waits_until_one_starts() {
     let late = Plan::new("late");
-    let mut alone = Plan::new("alone")
+    let mut early = Plan::new("early")
         .seeds([&late])
         .flags(&["--join-timeout", "500ms"])
         .spawn();
-    assert!(alone.ready().ends_with("members=1 by=alone"));
-    alone.logs(" WARN ");
-    let logged = alone.log_lines(" WARN ");
+    let waiting = "this node is not ready, and is waiting for its seeds";
+    early.logs(waiting);
+    let logged = early.log_lines(waiting);
     assert!(
-        logged.len() == 1
-            && logged[0].contains("no seed was reached")
-            && logged[0].contains("Check that"),
+        logged[0].contains(" WARN ")
+            && logged[0].contains(&format!("it sees 0 of 1 ({}: ", late.address))
+            && logged[0].contains("correct `seeds`"),
         "{logged:#?}"
     );
-    alone.ask("SADD lobby alice");
-    let mut late = late.start();
-    late.ask("SADD lobby bob");
-    for node in [&mut alone, &mut late] {
-        node.eventually_shows("SMEMBERS lobby", &["\"alice\"", "\"bob\""]);
-    }
+    assert!(!early.log().contains("continues"), "{}", early.log());
+    let _late = late.start();
+    assert!(early.ready().contains("members=2 by=synchronised"));
 }
 
 #[test]
@@ -356,10 +356,12 @@ fn when_clusters_merge_the_older_of_two_nodes_with_one_name_exits() {
     let mut second = other.start();
     let (x, y) = (Plan::new("x").seeds([&one]), Plan::new("y").seeds([&other]));
     let _peers = [x.start(), y.start()];
-    let mut bridge = Plan::new("c").seeds([&x, &y]).spawn();
+    let mut bridge = Plan::new("c").seeds([&x, &y]).start();
+    let founded = second.log_lines("has founded the cluster").remove(0);
+    let id = founded.split_whitespace().rev().nth(1).unwrap();
+    bridge.eventually_shows(&format!("MERGE {id}"), &["OK"]);
     assert_eq!(first.exit().code(), Some(1));
     assert!(first.error().contains(&other.address), "{}", first.error());
-    bridge.ready();
     second.ask("SADD lobby bob");
     bridge.eventually_shows("SMEMBERS lobby", &["\"bob\""]);
 }

@@ -6,6 +6,7 @@ mod containers;
 pub(crate) mod faults;
 #[cfg(target_os = "linux")]
 mod firewall;
+mod identity;
 pub(crate) mod incompatible;
 mod joining;
 pub(crate) mod keys;

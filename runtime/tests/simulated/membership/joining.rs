@@ -1,5 +1,7 @@
 //! Nodes that join late, and nodes that start together.
 
+use std::time::Duration;
+
 use futures::FutureExt;
 use headcount::Presence;
 use headcount::node::ReadyBy;
@@ -110,12 +112,18 @@ fn a_restarted_sole_seed_is_found_by_survivors_before_it_is_ready() {
 }
 
 #[test]
-fn a_node_that_reaches_no_seed_starts_alone_and_merges_later() {
+fn nodes_that_reach_no_seed_wait_and_the_halves_that_proceed_merge_later() {
     for seed in seeds(0..2) {
         Simulation::of(["a", "b"]).seed(seed).run(|world| {
             world.partition(&["a"], &["b"]);
-            world.start_all();
+            world.boot("a");
+            world.boot("b");
+            world.run_for(Duration::from_mins(1));
             for name in ["a", "b"] {
+                let reason = world.node(name).waiting_for().unwrap();
+                assert!(reason.contains("it sees 1 of 2"), "{reason}");
+                assert!(!world.is_ready(name) && world.node(name).proceed());
+                world.until("it is ready", TIMEOUT, |world| world.is_ready(name));
                 let how = world
                     .node(name)
                     .ready()
@@ -129,9 +137,13 @@ fn a_node_that_reaches_no_seed_starts_alone_and_merges_later() {
                     presence.incrby("games", 4).await.unwrap();
                 });
             }
+            let ids = ["a", "b"].map(|name| world.node(name).cluster_id().unwrap());
+            assert_ne!(ids[0], ids[1]);
             world.heal();
             world.settle();
+            world.run_for(Duration::from_secs(1));
             for name in ["a", "b"] {
+                assert_eq!(world.node(name).cluster_id(), ids.into_iter().min());
                 assert_eq!(members(world, name, "lobby"), set(&["a", "b"]));
                 assert_eq!(value(world, name, "games").as_deref(), Some("8"));
             }
