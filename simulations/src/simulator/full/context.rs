@@ -18,6 +18,7 @@ use super::diagnostics::call_log::CallLog;
 use super::diagnostics::timeline::{EntryKind, Timeline};
 use super::machine::watchdog::Watchdog;
 use super::machine::{Machine, WeakMachine};
+use super::network::discovery::Discovery;
 use super::network::fabric::Fabric;
 use super::network::seed_name::SeedName;
 use super::simulation::Simulation;
@@ -44,6 +45,7 @@ pub(crate) struct Context {
     /// The machines of the current deployment, as service discovery would list them.
     pub(crate) servers: RefCell<Vec<usize>>,
     pub(crate) seed_name: Cell<Option<SeedName>>,
+    pub(super) discovery: RefCell<Discovery>,
     pub(crate) services: RefCell<Range<usize>>,
     pub(crate) are_clients_stopping: Cell<bool>,
     /// The panics since the last step.
@@ -102,6 +104,7 @@ impl Context {
             refusal: RefCell::default(),
             servers: RefCell::default(),
             seed_name: Cell::default(),
+            discovery: RefCell::default(),
             services: RefCell::default(),
             are_clients_stopping: Cell::default(),
             panics: RefCell::default(),

@@ -96,6 +96,7 @@ pub struct Simulation {
     /// `None` if the test has not chosen.
     pub(crate) player_networks: Option<bool>,
     pub(crate) panic_policy: PanicPolicy,
+    pub(crate) expects_start_errors: bool,
     pub(crate) shutdown_timeout: Duration,
     pub(crate) hang_timeout: Duration,
     /// Whether panics and log lines go only to the timeline.
@@ -141,6 +142,7 @@ impl Simulation {
             restart_delay: None,
             player_networks: None,
             panic_policy: PanicPolicy::Report,
+            expects_start_errors: false,
             shutdown_timeout: Duration::from_secs(30),
             hang_timeout: Duration::from_mins(1),
             is_quiet: false,
@@ -225,7 +227,7 @@ impl Simulation {
     }
 
     /// Changes the configuration of all nodes, or replaces it with that of your real server. Names,
-    /// addresses and seed nodes come from the machines.
+    /// addresses and seed nodes come from the machines. [`World::configure`] changes one node.
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Self {
         // A configuration that was replaced as a whole has lost this name. Only one that was edited can
         // mean to have no seeds, or only some of the machines.
@@ -475,6 +477,13 @@ impl Simulation {
     /// Accepts such panics without a warning, also in an [exploration](Self::explore).
     pub fn expect_panics(mut self) -> Self {
         self.panic_policy = PanicPolicy::Expect;
+        self
+    }
+
+    /// Lets a node fail to start, for example because its seeds refuse it, without failing the
+    /// simulation. Its process exits, and [`World::start_error`] returns the reason.
+    pub fn expect_start_errors(mut self) -> Self {
+        self.expects_start_errors = true;
         self
     }
 

@@ -37,6 +37,7 @@ use super::machine::process::Process;
 use super::machine::watchdog::Watchdog;
 use super::machine::{Machine, Role};
 use super::network::fabric::Fabric;
+use super::network::seed_name::SEED_NAME;
 use super::simulation::Simulation;
 use crate::shared::generator::SeededRng;
 use crate::simulator::isolation::panic_message;
@@ -112,11 +113,15 @@ impl World {
     pub(crate) fn add_server(&mut self, name: String, zone: Option<String>) -> usize {
         let mut config = self.simulation.config.clone();
         config.zone = zone.or(config.zone);
+        if self.simulation.seed_name.is_some() {
+            config.seeds = vec![SEED_NAME.to_owned()];
+        }
         let role = Role::Server {
             config: Box::new(config.into()),
             program: self.simulation.server_fn.clone(),
             is_supervised: self.simulation.restart_delay.is_some(),
             is_main: self.simulation.is_main,
+            may_fail_to_start: self.simulation.expects_start_errors,
         };
         let index = self.add_machine(name, role);
         self.context.servers.borrow_mut().push(index);
@@ -285,8 +290,8 @@ impl World {
     /// If the node is not running.
     #[track_caller]
     pub fn leave(&mut self, name: &str) -> LeaveReport {
+        self.begin_leave(name);
         let index = self.index(name);
-        assert!(self.start_leave(index), "{name} is not running");
         let machine = self.machines[index].clone();
         let timeout = TIMEOUT.saturating_add(self.simulation.shutdown_timeout);
         self.until(&format!("{name}: it has left"), timeout, |_| {
@@ -296,6 +301,17 @@ impl World {
             self.end_process(index);
         }
         machine.leave_report().unwrap_or_default()
+    }
+
+    /// Like [`leave`](Self::leave), but returns immediately, so that several nodes can leave at once.
+    /// Wait for [`is_stopped`](Self::is_stopped).
+    ///
+    /// # Panics
+    /// If the node is not running.
+    #[track_caller]
+    pub fn begin_leave(&mut self, name: &str) {
+        let index = self.index(name);
+        assert!(self.start_leave(index), "{name} is not running");
     }
 
     /// Sets a machine's wall clock ahead of the true time by this many milliseconds, or behind it
@@ -396,6 +412,26 @@ impl World {
         self.machine(name)
             .node()
             .is_some_and(|node| node.ready().now_or_never().is_some())
+    }
+
+    /// Whether a machine has no node that is starting, running or still leaving.
+    #[track_caller]
+    pub fn is_stopped(&self, name: &str) -> bool {
+        !self.has_process(self.index(name)) || self.machine(name).leave_report().is_some()
+    }
+
+    /// Why the node of a machine's last process did not start. See
+    /// [`Simulation::expect_start_errors`].
+    #[track_caller]
+    pub fn start_error(&self, name: &str) -> Option<String> {
+        self.machine(name).start_error()
+    }
+
+    /// The first sentence of each line that a machine's node has logged since its last start, as the
+    /// timeline shows it.
+    #[track_caller]
+    pub fn log(&self, name: &str) -> Vec<String> {
+        self.context.timeline.borrow().node_log(self.index(name))
     }
 
     /// The state of `other` as seen by the node `name`, or `None` if it is Gone or unknown there.
@@ -549,7 +585,7 @@ impl World {
     }
 
     #[track_caller]
-    fn machine(&self, name: &str) -> &Machine {
+    pub(super) fn machine(&self, name: &str) -> &Machine {
         &self.machines[self.index(name)]
     }
 

@@ -72,7 +72,7 @@ fn an_invalid_simulation_is_rejected_at_the_callers_line() {
 #[test]
 fn an_invalid_scenario_step_is_reported_at_the_callers_line() {
     let unknown_machine = "there is no machine \"n9\" in this world; there are n0, n1, n2";
-    let mistakes: [(Mistake, &str); 22] = [
+    let mistakes: [(Mistake, &str); 28] = [
         (|world| world.boot("n9"), unknown_machine),
         (|world| world.start("n9"), unknown_machine),
         (|world| world.crash("n9"), unknown_machine),
@@ -106,6 +106,18 @@ fn an_invalid_scenario_step_is_reported_at_the_callers_line() {
         ),
         (|world| drop(world.node("n1")), "n1 is not running"),
         (|world| world.crash("n1"), "n1 is not running"),
+        (|world| world.begin_leave("n1"), "n1 is not running"),
+        (|world| world.set_dns("game", &["n9"]), unknown_machine),
+        (|world| world.swap_disks("n0", "n9"), unknown_machine),
+        (|world| world.release_address("n9"), unknown_machine),
+        (
+            |world| world.set_balancer(world.address("n0").ip(), &["n1"]),
+            "10.0.0.1 belongs to a machine",
+        ),
+        (
+            |world| world.configure("n0", |config| config.listen = "[::]:1".to_owned()),
+            "the address of n0 is fixed",
+        ),
         (
             |world| world.cut("n0", "n0"),
             "a machine cannot be cut off from itself",

@@ -5,5 +5,6 @@ mod determinism;
 mod getrandom;
 mod mistakes;
 mod plans;
+mod provisioning;
 pub(crate) mod servers;
 mod storm;

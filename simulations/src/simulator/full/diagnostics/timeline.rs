@@ -135,6 +135,18 @@ impl Timeline {
         entries
     }
 
+    /// The log lines of a machine's node since its process last began to run.
+    pub(crate) fn node_log(&self, machine: usize) -> Vec<String> {
+        let states = &self.lanes[machine].states;
+        let restart = (states.windows(2)).rfind(|it| it[0].1 == ProcessState::Stopped);
+        let since = restart.map_or(Duration::ZERO, |it| it[1].0);
+        let entries = self.by_kind.get(&EntryKind::Node).into_iter().flatten();
+        entries
+            .filter(|it| it.machine == Some(machine) && it.at >= since)
+            .map(|it| it.text.clone())
+            .collect()
+    }
+
     /// How many entries of a kind were added.
     #[cfg(feature = "script")]
     pub(crate) fn count(&self, kind: EntryKind) -> usize {

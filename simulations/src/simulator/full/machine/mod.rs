@@ -11,6 +11,7 @@ pub mod clock;
 mod disk;
 mod lifecycle;
 pub(super) mod process;
+mod provisioning;
 pub(super) mod watchdog;
 
 use std::cell::{Cell, RefCell};
@@ -22,14 +23,13 @@ use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use headcount::node::LeaveReport;
-use headcount::{ClusterPresence, Config, Node, NodeBuilder};
+use headcount::{ClusterPresence, Config, Node, NodeBuilder, NodeError};
 use headcount_cluster::World as Outside;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use super::client::Client;
-use super::context;
 use super::network::SimulatedNetwork;
 use super::network::fabric::Fabric;
 use super::network::seed_name::SEED_NAME;
@@ -78,6 +78,8 @@ struct Ending {
     /// How long it has run since its server received the shutdown signal.
     since_signal: Option<Duration>,
     leave_report: Option<LeaveReport>,
+    /// Why the node did not start, if the simulation expects that.
+    start_error: Option<String>,
     has_exited: bool,
     /// What a program has returned, if a supervisor then restarts it.
     outcome: Option<Result<(), String>>,
@@ -92,6 +94,8 @@ pub(crate) enum Role {
         is_supervised: bool,
         /// See [`Simulation::main`](crate::Simulation::main).
         is_main: bool,
+        /// See [`Simulation::expect_start_errors`](crate::Simulation::expect_start_errors).
+        may_fail_to_start: bool,
     },
     Service(Program<Service>),
     Client {
@@ -255,9 +259,11 @@ impl Machine {
         }
     }
 
-    /// Changes the seed nodes of later processes.
+    /// Changes the seed nodes of later processes, unless they use the seed name, which follows deploys.
     pub(crate) fn set_seeds(&self, seeds: Vec<String>) {
-        if let Role::Server { config, .. } = &self.inner.params.role {
+        if let Role::Server { config, .. } = &self.inner.params.role
+            && config.borrow().seeds != [SEED_NAME]
+        {
             config.borrow_mut().seeds = seeds;
         }
     }
@@ -307,6 +313,10 @@ impl Machine {
 
     pub(super) fn leave_report(&self) -> Option<LeaveReport> {
         self.inner.ending.borrow().leave_report.clone()
+    }
+
+    pub(super) fn start_error(&self) -> Option<String> {
+        self.inner.ending.borrow().start_error.clone()
     }
 
     pub(super) fn has_exited(&self) -> bool {
@@ -424,12 +434,9 @@ impl Machine {
             clock,
             ..
         } = &self.inner.params;
-        config.name = Some(name.clone());
+        config.name.get_or_insert_with(|| name.clone());
         config.listen = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)).to_string();
         config.advertise = Some(node_address(*index));
-        if context::current().is_some_and(|it| it.seed_name.get().is_some()) {
-            config.seeds = vec![SEED_NAME.to_owned()];
-        }
         let environment = Outside {
             network: Arc::new(SimulatedNetwork::new(*index, self.ip(), fabric)),
             clock: Arc::clone(clock) as _,
@@ -440,7 +447,7 @@ impl Machine {
             .await
         {
             Ok(node) => node,
-            Err(error) => return self.fail("start", format!("{name} did not start: {error}")),
+            Err(error) => return self.fail_to_start(&error),
         };
         let (jobs, mut queued) = mpsc::unbounded_channel();
         let server = program.map(|program| {
@@ -505,6 +512,19 @@ impl Machine {
         if self.is_main() && !ending.has_exited {
             (ending.outcome, ending.has_exited) = (Some(Ok(())), true);
         }
+    }
+
+    fn fail_to_start(&self, error: &NodeError) {
+        let Role::Server {
+            may_fail_to_start: true,
+            ..
+        } = self.inner.params.role
+        else {
+            return self.fail("start", format!("{} did not start: {error}", self.name()));
+        };
+        let mut ending = self.inner.ending.borrow_mut();
+        ending.start_error = Some(error.to_string());
+        (ending.outcome, ending.has_exited) = (Some(Err(error.to_string())), true);
     }
 
     fn fail(&self, kind: &'static str, message: String) {

@@ -1,10 +1,11 @@
 //! Simulated sockets: the cluster's network interface for one machine, implemented on the fabric.
 //!
 //! A socket polls the fabric (the shared state of the simulated network), which decides what is
-//! delivered and when, and then waits for a timer or a waker. Nodes resolve no names except the
-//! one in `seed_name`.
+//! delivered and when, and then waits for a timer or a waker. Nodes resolve only the names in
+//! `discovery` and `seed_name`.
 //! [`net`](crate::simulator::net) offers the same sockets to the user's code.
 
+pub(crate) mod discovery;
 pub(crate) mod fabric;
 mod frame_meter;
 mod network_faults;
@@ -76,6 +77,7 @@ impl SimulatedNetwork {
     }
 
     pub(crate) async fn dial(&self, to: SocketAddr) -> io::Result<SimulatedStream> {
+        let to = discovery::balance(to, &self.fabric)?;
         loop {
             sleep(self.fabric.transit(self.machine, to)).await;
             let (end, reply_at) = match self.fabric.dial(self.machine, to) {
@@ -114,17 +116,7 @@ impl Network for SimulatedNetwork {
     }
 
     fn resolve<'a>(&'a self, host_port: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        let no_name = |_| {
-            io::Error::new(
-                io::ErrorKind::NotFound,
-                "the simulated network does not resolve names; use ip:port",
-            )
-        };
-        let addrs = seed_name::resolve(host_port, &self.fabric).map_or_else(
-            || host_port.parse().map(|addr| vec![addr]).map_err(no_name),
-            Ok,
-        );
-        std::future::ready(addrs).boxed()
+        discovery::resolve(self.machine, host_port, &self.fabric).boxed()
     }
 }
 
