@@ -134,6 +134,12 @@ impl Context {
         self.machines.borrow()[self.machine.get()?].upgrade()
     }
 
+    /// All machines, in the order of their indexes.
+    pub(super) fn all_machines(&self) -> Vec<Machine> {
+        let machines = self.machines.borrow();
+        machines.iter().filter_map(WeakMachine::upgrade).collect()
+    }
+
     /// The address of the machine with this name.
     pub(crate) fn resolve(&self, name: &str) -> Option<IpAddr> {
         let timeline = self.timeline.borrow();

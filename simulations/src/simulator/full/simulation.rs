@@ -82,6 +82,8 @@ pub struct Simulation {
     pub(crate) zones: BTreeMap<String, String>,
     /// In bytes per second, by the name of the machine.
     pub(crate) bandwidths: BTreeMap<String, u64>,
+    /// Whether a configuration that replaced the default one has named machines as seeds.
+    has_own_seeds: bool,
     /// If set, it replaces the seeds of the configuration.
     pub(crate) seed_name: Option<SeedName>,
     pub(crate) tick: Duration,
@@ -117,8 +119,8 @@ impl Simulation {
     }
 
     /// Creates a simulation with these machine names. Each machine can run one node, which has the
-    /// same name. The first three are the seed nodes. Use at most about 20 machines, because every
-    /// machine runs in every tick.
+    /// same name. The first three are the seed nodes, but a node does not wait for one that has never
+    /// started. Use at most about 20 machines, because every machine runs in every tick.
     ///
     /// # Panics
     /// If `names` is empty or contains a duplicate.
@@ -132,6 +134,7 @@ impl Simulation {
             config: Config::default(),
             zones: BTreeMap::new(),
             bandwidths: BTreeMap::new(),
+            has_own_seeds: false,
             seed_name: None,
             tick: ms(5),
             latency: (ms(1), ms(20)),
@@ -226,6 +229,12 @@ impl Simulation {
             .collect()
     }
 
+    /// Whether the seeds are the first machines, and the test has not chosen that itself.
+    pub(super) fn has_default_seeds(&self) -> bool {
+        let is_chosen = self.has_own_seeds || self.seed_name.is_some();
+        !is_chosen && self.config.seeds == self.default_seeds()
+    }
+
     /// Changes the configuration of all nodes, or replaces it with that of your real server. Names,
     /// addresses and seed nodes come from the machines. [`World::configure`] changes one node.
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Self {
@@ -236,6 +245,7 @@ impl Simulation {
         let is_replaced = self.config.name.take().is_none_or(|it| !it.is_empty());
         let seeds = &self.config.seeds;
         let has_machine = (0..self.names.len()).any(|it| seeds.contains(&node_address(it)));
+        self.has_own_seeds |= has_machine && is_replaced;
         if !has_machine && (is_replaced || !seeds.is_empty()) {
             self.config.seeds = self.default_seeds();
         }
@@ -244,7 +254,8 @@ impl Simulation {
     }
 
     /// Replaces the nodes' seed list with one host name that resolves to all servers, like a
-    /// headless Service in Kubernetes. It includes those that are stopped or unreachable.
+    /// headless Service in Kubernetes. It includes those that have stopped or are unreachable, but
+    /// not those that have never started.
     pub fn dns_seed(mut self) -> Self {
         self.seed_name = Some(SeedName::AllServers);
         self

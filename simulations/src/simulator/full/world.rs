@@ -124,6 +124,7 @@ impl World {
             may_fail_to_start: self.simulation.expects_start_errors,
         };
         let index = self.add_machine(name, role);
+        self.machines[index].set_has_default_seeds(self.simulation.has_default_seeds());
         self.context.servers.borrow_mut().push(index);
         index
     }

@@ -116,3 +116,42 @@ fn the_log_begins_at_the_last_start() {
         assert_eq!(world.log("a"), [""; 0]);
     });
 }
+
+#[test]
+fn machines_can_start_one_by_one_in_any_order() {
+    let kinds: [fn(Simulation) -> Simulation; 3] =
+        [|it| it, Simulation::dns_seed, Simulation::balanced_seed];
+    for with_seed_kind in kinds {
+        for order in [["n0", "n1", "n2", "n3"], ["n3", "n1", "n2", "n0"]] {
+            with_seed_kind(Simulation::new(1).nodes(4)).run(|world| {
+                world.start(order[0]);
+                let added = world.on(order[0], async |it| it.sadd("k", "v").await);
+                assert_eq!(added, Ok(1));
+                for name in &order[1..] {
+                    world.start(name);
+                    assert_eq!(world.read(name, async |it| it.scard("k").await), Ok(1));
+                }
+            });
+        }
+    }
+}
+
+#[test]
+fn a_node_waits_for_seeds_that_have_stopped_or_that_the_scenario_has_chosen() {
+    let preparations: [fn(&mut World); 2] = [
+        |world| world.configure("n0", |_| ()),
+        |world| {
+            world.start_all();
+            world.crash("n0");
+            world.crash("n1");
+        },
+    ];
+    for prepare in preparations {
+        Simulation::new(1).nodes(2).run(|world| {
+            prepare(world);
+            world.boot("n0");
+            world.run_for(15 * SECOND);
+            assert!(!world.is_ready("n0"));
+        });
+    }
+}

@@ -8,6 +8,7 @@
 
 mod blocking;
 pub mod clock;
+mod default_seeds;
 mod disk;
 mod lifecycle;
 pub(super) mod process;
@@ -63,6 +64,10 @@ struct Inner {
     starts: Cell<u64>,
     /// Whether its process gets no processor time in this tick.
     is_starved: Cell<bool>,
+    /// Whether its seeds are the default list, which the scenario has not changed.
+    has_default_seeds: Cell<bool>,
+    /// Whether it has started before most machines of that list.
+    is_early_seed: Cell<bool>,
     process: RefCell<Option<RunningNode>>,
     /// The node, until the program asks to start one.
     unclaimed_node: RefCell<Option<Node>>,
@@ -153,6 +158,8 @@ impl Machine {
             should_run: Cell::new(false),
             starts: Cell::new(0),
             is_starved: Cell::new(false),
+            has_default_seeds: Cell::new(false),
+            is_early_seed: Cell::new(false),
             process: RefCell::new(None),
             unclaimed_node: RefCell::new(None),
             signal: RefCell::new(watch::Sender::new(Signal::Unhandled)),
@@ -248,7 +255,7 @@ impl Machine {
         matches!(self.inner.params.role, Role::Server { .. })
     }
 
-    pub(super) fn has_ever_started(&self) -> bool {
+    pub(crate) fn has_ever_started(&self) -> bool {
         self.inner.starts.get() > 0
     }
 
@@ -265,7 +272,12 @@ impl Machine {
             && config.borrow().seeds != [SEED_NAME]
         {
             config.borrow_mut().seeds = seeds;
+            self.set_has_default_seeds(false);
         }
+    }
+
+    pub(super) fn set_has_default_seeds(&self, is_default: bool) {
+        self.inner.has_default_seeds.set(is_default);
     }
 
     pub(super) fn disk(&self) -> Disk {
@@ -437,6 +449,9 @@ impl Machine {
         config.name.get_or_insert_with(|| name.clone());
         config.listen = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)).to_string();
         config.advertise = Some(node_address(*index));
+        if self.inner.has_default_seeds.get() {
+            config.seeds = self.default_seeds(config.seeds.len());
+        }
         let environment = Outside {
             network: Arc::new(SimulatedNetwork::new(*index, self.ip(), fabric)),
             clock: Arc::clone(clock) as _,

@@ -19,7 +19,8 @@ impl World {
 
     /// Changes the configuration with which one machine starts its node from now on, such as its
     /// `seeds`. The machine supplies `listen` and `advertise`. If you set `name`, the methods of the
-    /// world still take the name of the machine.
+    /// world still take the name of the machine. The seeds then count as yours: the node waits for
+    /// most of their machines, also for those that have never started.
     ///
     /// # Panics
     /// If the machine is a client or a service, or if `listen` or `advertise` is changed.
@@ -47,6 +48,7 @@ impl World {
         let Role::Server { config, .. } = &self.machine(name).inner.params.role else {
             panic!("{name} is a client or a service, so it has no node to configure")
         };
+        self.machine(name).set_has_default_seeds(false);
         let config = &mut *config.borrow_mut();
         let addresses = |config: &Config| (config.listen.clone(), config.advertise.clone());
         let before = addresses(config);

@@ -12,7 +12,7 @@ pub(crate) const SEED_NAME: &str = "headcount:7946";
 /// What [`SEED_NAME`] resolves to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SeedName {
-    /// All servers of the current deployment.
+    /// All servers of the current deployment that have ever started.
     AllServers,
     /// A random one of them for each lookup.
     Balanced,
@@ -21,7 +21,8 @@ pub(crate) enum SeedName {
 /// Resolves a name, if it is the seed name of this thread's simulation.
 pub(super) fn resolve(host_port: &str, fabric: &Fabric) -> Option<Vec<SocketAddr>> {
     let context = context::current().filter(|_| host_port == SEED_NAME)?;
-    let servers = context.servers.borrow();
+    let (mut servers, machines) = (context.servers.borrow().clone(), context.all_machines());
+    servers.retain(|server| machines[*server].has_ever_started());
     let chosen = match context.seed_name.get()? {
         SeedName::AllServers => &servers[..],
         SeedName::Balanced => std::slice::from_ref(servers.get(fabric.random(servers.len()))?),
