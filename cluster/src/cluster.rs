@@ -195,6 +195,12 @@ impl Cluster {
         self.hub.read(|core| core.gone().collect())
     }
 
+    /// The nodes that have just probed this one as their seed, and are not members yet.
+    pub fn joiners(&self) -> Vec<Member> {
+        self.hub
+            .read(|core| core.joiners(self.hub.now()).cloned().collect())
+    }
+
     /// The links that are established now, sorted by the peer's name.
     pub fn links(&self) -> Vec<Link> {
         self.hub.read(|core| core.links().cloned().collect())

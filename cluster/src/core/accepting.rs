@@ -60,6 +60,7 @@ impl Core {
             Ok(()) => {
                 if is_seed_probe(hello) {
                     self.introductions.introduce(hello.member.origin());
+                    self.joiners.record_probe(&hello.member, self.now);
                 }
                 if hello.is_ready {
                     let is_news = !self.is_ready() && !self.is_in_cluster(&hello.member);

@@ -28,7 +28,7 @@
 //! - `isolation`: live nodes that are Down because no link reaches them; `stalls`: paths on which
 //!   every link times out
 //! - `reincarnation`: reincarnation and name conflicts
-//! - `leave`: graceful leave
+//! - `leave`: graceful leave; `joiners`: the nodes for which it may have to wait
 //! - `log`: rate-limited and deduplicated logging
 
 mod accepting;
@@ -43,6 +43,7 @@ mod identity;
 mod incompatible_nodes;
 mod introductions;
 mod isolation;
+mod joiners;
 mod keep_majority;
 mod leave;
 mod links;
@@ -78,6 +79,7 @@ pub use self::identity::OtherCluster;
 use self::incompatible_nodes::Compatibility;
 use self::introductions::Introductions;
 use self::isolation::Isolation;
+use self::joiners::Joiners;
 pub use self::leave::LeaveOutcome;
 use self::leave::LeaveState;
 use self::links::ActiveLink;
@@ -214,6 +216,7 @@ pub struct Core {
     reincarnated_at: Option<Duration>,
     is_superseded: bool,
     leave_state: Option<LeaveState>,
+    joiners: Joiners,
     timers: BTreeSet<(Duration, Timer)>,
     outputs: VecDeque<Output>,
     log: MembershipLog,
@@ -261,6 +264,7 @@ impl Core {
             reincarnated_at: None,
             is_superseded: false,
             leave_state: None,
+            joiners: Joiners::default(),
             timers: BTreeSet::new(),
             outputs: VecDeque::new(),
             log: MembershipLog::new(&config.node),
