@@ -204,10 +204,11 @@ impl AnyNode {
     /// Leaves gracefully, which removes this node's ephemeral entries at once.
     ///
     /// # Errors
-    /// [`Error::Backend`] if Redis did not confirm that in time.
+    /// [`Error::Backend`] if Redis did not confirm that in time. [`Error::DataLost`] if this was the last
+    /// node of a cluster, and [could not keep the data](Node::leave). The node has stopped either way.
     pub async fn leave(self) -> Result<(), Error> {
         match self.0 {
-            Backend::Cluster(node) => _ = node.leave().await,
+            Backend::Cluster(node) => node.leave().await.check()?,
             #[cfg(feature = "redis")]
             Backend::Redis(node) => node.leave().await?,
         }

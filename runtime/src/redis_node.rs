@@ -4,8 +4,9 @@
 //! It combines a `RedisPresence`, which holds a lease, with the list of the other nodes that hold
 //! one. `RedisPresence` is a different type from a cluster node's presence handle because it
 //! has no local replica. The node has no links and no digest for comparing
-//! replicas, because Redis holds the only copy of the data. As with a cluster node, dropping the
-//! last handle is equivalent to a crash, and [`RedisNode::leave`] leaves gracefully.
+//! replicas, because Redis holds the only copy of the data. Dropping the last handle is
+//! equivalent to a crash, and [`RedisNode::leave`] leaves gracefully. A drop has nothing to flush,
+//! because a write returns only when Redis has executed it.
 
 use std::fmt;
 use std::io::{self, Write as _};

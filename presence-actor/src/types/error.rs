@@ -222,6 +222,12 @@ pub enum Error {
         /// The name of one such voter.
         node: String,
     },
+    /// A node has left, but it may have had the only copy of the data, and could not save it.
+    #[error("DATALOST {reason}")]
+    DataLost {
+        /// What is lost, and how to prevent that.
+        reason: String,
+    },
     /// A page of presences was requested with no players, or with too many.
     #[error(
         "ERR the size of a page must be from 1 to {limit} players; read a larger topic in several \

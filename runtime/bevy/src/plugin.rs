@@ -17,7 +17,7 @@ use crate::messages::{
 use crate::presence::{self, Headcount};
 
 /// Adds the [`Headcount`] resource and its messages. The node leaves gracefully on `AppExit`, and
-/// the app exits with an error if the node stops.
+/// the app exits with an error if the node stops, or [loses data](Node::leave) when it leaves.
 #[derive(Debug)]
 pub struct HeadcountPlugin(Node);
 
@@ -97,6 +97,9 @@ fn receive_members(
     }
 }
 
-fn leave(headcount: Res<Headcount>) {
-    block_on(headcount.node().clone().leave());
+fn leave(headcount: Res<Headcount>, mut exit: MessageWriter<AppExit>) {
+    // The node has logged the reason, and an error takes precedence over other exits.
+    if block_on(headcount.node().clone().leave()).check().is_err() {
+        exit.write(AppExit::error());
+    }
 }

@@ -144,3 +144,18 @@ fn the_node_leaves_gracefully_on_an_exit_in_the_last_schedule() {
     let reason = (0..10).find_map(|_| next::<MemberChanged>(&mut a).0.reason);
     assert_eq!(reason, Some(GoneReason::Left));
 }
+
+#[test]
+fn the_app_exits_with_an_error_if_its_node_takes_the_data_with_it() {
+    let mut config = Config::default();
+    config.advertise = Some("127.0.0.1".to_owned());
+    config.keys = vec![headcount::config::ClusterKey::generate()];
+    let builder = headcount::NodeBuilder::from(config).listen("0.0.0.0:0");
+    let mut app = App::new();
+    app.add_plugins(HeadcountPlugin::start(builder).unwrap());
+    headcount(&app).set("gold", "7").unwrap();
+    app.add_systems(Last, |mut exit: MessageWriter<AppExit>| {
+        exit.write(AppExit::Success);
+    });
+    assert!(app.run().is_error());
+}

@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use headcount_cluster::{Member, NodeId, StartError};
-use headcount_presence::ReadyBy;
+use headcount_presence::{Error, ReadyBy};
 
 use crate::config::ConfigError;
 use crate::persistence::DiskError;
@@ -24,6 +25,7 @@ impl fmt::Display for Ready {
 
 /// The result of a graceful leave.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct LeaveReport {
     /// The peers that acknowledged the leave, sorted. They have removed this node's ephemeral
     /// entries.
@@ -35,6 +37,55 @@ pub struct LeaveReport {
     /// leave. A peer that acknowledged the leave may still have received them.
     #[doc(alias = "unreplicated_writes")]
     pub unheard_writes: u64,
+    /// What has become of the cluster's data.
+    pub data: DataOutcome,
+}
+
+/// What has become of the cluster's data after a node has left.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DataOutcome {
+    /// Another node or this node's data file has it, or there is none that outlives a node.
+    #[default]
+    Safe,
+    /// This node may have been the last, and has saved it for the next start.
+    Saved {
+        /// The file.
+        path: PathBuf,
+    },
+    /// This node may have been the last, and the data is disposable:
+    /// [`save_on_leave`](crate::Config::save_on_leave) is false, or the node is simulated, or it
+    /// listens on port 0 of a loopback address.
+    Discarded,
+    /// This node may have been the last, and could not save the data.
+    Lost {
+        /// What is lost, and how to prevent that.
+        reason: String,
+    },
+}
+
+impl LeaveReport {
+    /// Turns a loss of data into an error, so that a server's exit code shows it.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = headcount::Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+    /// node.leave().await.check()?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::DataLost`] if the outcome is [`DataOutcome::Lost`].
+    pub fn check(&self) -> Result<(), Error> {
+        match &self.data {
+            DataOutcome::Safe | DataOutcome::Saved { .. } | DataOutcome::Discarded => Ok(()),
+            DataOutcome::Lost { reason } => Err(Error::DataLost {
+                reason: reason.clone(),
+            }),
+        }
+    }
 }
 
 impl fmt::Display for LeaveReport {
@@ -43,6 +94,7 @@ impl fmt::Display for LeaveReport {
             confirmed,
             unconfirmed,
             unheard_writes,
+            data,
         } = self;
         write!(
             f,
@@ -57,12 +109,18 @@ impl fmt::Display for LeaveReport {
             .iter()
             .skip(1)
             .try_for_each(|node| write!(f, ", {node}"))?;
+        if let DataOutcome::Saved { path } = data {
+            return write!(f, "; the data is saved in {}", path.display());
+        }
         if confirmed.is_empty() && !unconfirmed.is_empty() && *unheard_writes > 0 {
             write!(
                 f,
                 "; the last writes of this node ({unheard_writes}) may be lost: no other node has \
                  confirmed them"
             )?;
+        }
+        if let DataOutcome::Lost { reason } = data {
+            write!(f, "; {reason}")?;
         }
         Ok(())
     }
@@ -82,7 +140,7 @@ pub enum StopReason {
     /// A backup was restored while this node was not running, and its data file would undo that.
     ObsoleteFile {
         /// The data file.
-        path: std::path::PathBuf,
+        path: PathBuf,
     },
     /// Before it was ready, this node met a node of its cluster that runs an incompatible release.
     Incompatible {
@@ -125,7 +183,7 @@ pub enum NodeError {
     /// The backend, such as Redis, rejected the node or is unreachable.
     #[cfg(feature = "redis")]
     #[error("{0}")]
-    Backend(#[from] headcount_presence::Error),
+    Backend(#[from] Error),
     /// The HTTP server could not bind its address.
     #[error("cannot listen on {addr} (setting `http`): {reason}")]
     Http {

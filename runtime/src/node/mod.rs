@@ -2,13 +2,14 @@
 //!
 //! A [`NodeBuilder`] starts a [`Node`], or an [`AnyNode`] if a setting chooses between a cluster
 //! and Redis. The node runs on its own thread, and a [`Node`] is only a handle. Dropping the last
-//! clone stops the node immediately, as in a crash; [`Node::leave`] leaves the cluster gracefully
-//! first.
+//! clone flushes the node's writes and stops it, which its peers see as a crash; [`Node::leave`]
+//! leaves the cluster gracefully.
 //!
 //! [`NodeStats`] has a node's metrics, and a [`RemoteConsole`] sends it an operator's commands from
 //! another process.
 
 mod builder;
+mod control;
 mod identity;
 mod lifecycle_results;
 mod members;
@@ -42,11 +43,14 @@ use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{Dispatcher, Requests};
 use tokio::runtime::Handle;
-use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::sync::{broadcast, watch};
 
 pub use self::builder::NodeBuilder;
+pub(crate) use self::control::{Control, DROP_TIMEOUT, NodeCommand, StopReporter};
 pub use self::identity::MergeError;
-pub use self::lifecycle_results::{LeaveReport, NodeError, Ready, SaveError, StopReason};
+pub use self::lifecycle_results::{
+    DataOutcome, LeaveReport, NodeError, Ready, SaveError, StopReason,
+};
 pub(crate) use self::members::MembershipCache;
 pub use self::members::{MemberEvent, Members};
 use crate::any_presence::AnyPresence;
@@ -87,8 +91,12 @@ pub const FINISH_DEADLINE: Duration = Duration::from_secs(2);
 /// How often a leaving node checks whether its peers have all its writes.
 pub const FLUSH_INTERVAL: Duration = Duration::from_millis(2);
 
-/// A running node. Clones are handles to the same node, which stops immediately when the last one
-/// is dropped.
+/// A running node. Clones are handles to the same node, which stops when the last one is dropped.
+///
+/// That drop blocks for at most a second, until the peers and the data file have this node's writes.
+/// The last node of a cluster on loopback also saves the data, however long that takes. The peers
+/// still see a crash, so a server should [`leave`](Self::leave). In a simulation, a drop is a
+/// [`kill`](Self::kill).
 ///
 /// All its futures except that of [`leave`](Self::leave) only wait, so they are cancel safe.
 ///
@@ -140,7 +148,7 @@ pub struct Node {
     pub(crate) cluster_name: Arc<str>,
     #[cfg_attr(not(any(feature = "http", feature = "metrics")), allow(dead_code))]
     pub(crate) started_at: WallMs,
-    pub(crate) commands: mpsc::Sender<NodeCommand>,
+    pub(crate) control: Arc<Control>,
     pub(crate) ready: watch::Receiver<Option<ReadyBy>>,
     pub(crate) stopped: watch::Receiver<Option<StopReason>>,
     pub(crate) runtime: Handle,
@@ -152,13 +160,6 @@ impl fmt::Debug for Node {
             .field("me", &self.me())
             .finish_non_exhaustive()
     }
-}
-
-/// A command from a handle to the node's thread. The thread exits when the channel closes.
-#[derive(Debug)]
-pub(crate) enum NodeCommand {
-    Leave(oneshot::Sender<LeaveReport>),
-    Stop,
 }
 
 impl Node {
@@ -391,26 +392,26 @@ impl Node {
     /// A node that hosts actors hands them over first, which takes up to four more seconds with the
     /// default [handover timeout](Actors::handover_timeout).
     ///
+    /// A node that has the only copy of the data waits, for up to seven of the ten seconds, until a
+    /// node that is joining has loaded it. Without such a successor or a `data_dir`, a node on
+    /// loopback [saves the data](Config::save_on_leave) for the next start. On a network address the
+    /// data is lost, which [`LeaveReport::check`] turns into an error.
+    ///
     /// Dropping the future after its first poll does not cancel the leave.
     pub async fn leave(self) -> LeaveReport {
-        let (report, reported) = oneshot::channel();
-        if self
-            .commands
-            .send(NodeCommand::Leave(report))
-            .await
-            .is_err()
-        {
-            return LeaveReport::default();
-        }
-        reported.await.unwrap_or_default()
+        self.control.leave().await
     }
 
-    /// Stops the node immediately without notifying its peers, as in a crash. Dropping all handles
-    /// has the same effect.
+    /// Stops the node immediately, as in a crash. It does not notify its peers, flush its writes or
+    /// save the data.
     pub fn kill(self) {
-        // If the channel is full, the node is about to leave. If it is closed, the node has already
-        // stopped.
-        let _ = self.commands.try_send(NodeCommand::Stop);
+        self.control.kill();
+    }
+
+    /// Does what dropping the last handle does.
+    #[doc(hidden)] // for the npm package
+    pub fn flush_and_stop(&self) {
+        self.control.flush_and_stop();
     }
 
     /// Waits until the node stops by itself, and returns the reason.

@@ -16,6 +16,7 @@ pub(super) struct ExternalServices {
     config: Config,
     /// Whether other machines can reach the node.
     is_exposed: bool,
+    has_fixed_port: bool,
     keyring: Option<Arc<Keyring>>,
     pub(super) heartbeat_interval: Duration,
 }
@@ -70,9 +71,20 @@ impl ExternalServices {
         Self {
             config,
             is_exposed,
+            has_fixed_port: cluster.listen.port() != 0,
             keyring: cluster.keyring.clone(),
             heartbeat_interval: cluster.heartbeat_interval,
         }
+    }
+
+    /// Whether the settings say that the data may end with the last node.
+    pub(super) fn is_data_disposable(&self) -> bool {
+        !self.config.save_on_leave && self.config.data_dir.is_none()
+    }
+
+    /// Whether the node is one that no later start continues, as in a test.
+    pub(super) fn is_temporary(&self) -> bool {
+        !self.is_exposed && !self.has_fixed_port && self.config.data_dir.is_none()
     }
 
     /// Starts these services, once the node is listening.

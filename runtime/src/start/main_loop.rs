@@ -1,38 +1,24 @@
 //! The main loop of the node's thread. It forwards the presence actor's events to the `Node`
 //! handles, and executes the handles' commands to leave or stop.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::{FutureExt as _, OptionFuture};
+use futures::future::FutureExt as _;
 use headcount_cluster::Cluster;
 use headcount_presence::actor::PresenceEvent;
 use headcount_presence::api::handle::PeerWait;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::MissedTickBehavior;
 
 use super::external_services::ExternalListeners;
-use super::last_copy::{LOG_TARGET, StayingPeers};
-use crate::node::{
-    FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, NodeCommand, ReadyBy,
-    StopReason,
-};
+use super::last_copy::{LOG_TARGET, LastCopy};
+use crate::node::{Node, NodeCommand, ReadyBy, StopReason};
 use crate::server::admin::client_requests::AdminService;
 
 /// How long a node waits for its first sync before it reports ready anyway. A disk failure is
 /// logged.
 const FIRST_SYNC_TIMEOUT: Duration = Duration::from_mins(1);
-
-/// The time allowed for the final sync if the graceful leave has used up its deadline.
-const FINAL_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The part of a leave that is reserved for sending the sessions that linger.
-const LINGER_FLUSH_TIME: Duration = Duration::from_secs(1);
-
-/// The part of a leave for which a node waits to become ready, so that its early calls take effect. Nodes
-/// that start together need three seconds.
-const READY_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) struct Runner {
     pub(super) cluster: Cluster,
@@ -42,6 +28,7 @@ pub(super) struct Runner {
     /// Set once the main loop runs.
     pub(super) clients: Option<AdminService>,
     pub(super) listeners: ExternalListeners,
+    pub(super) last_copy: LastCopy,
     pub(super) becoming_ready: JoinSet<ReadyBy>,
 }
 
@@ -61,6 +48,7 @@ impl Runner {
                 command = commands.recv() => {
                     match command {
                         Some(NodeCommand::Leave(report)) => drop(report.send(self.leave().await)),
+                        Some(NodeCommand::FlushAndStop) => self.flush().await,
                         Some(NodeCommand::Stop) | None => {}
                     }
                     return;
@@ -145,108 +133,6 @@ impl Runner {
         self.clients
             .get_or_insert_with(|| AdminService::start(self.cluster.clients(), self.node.clone()));
     }
-
-    async fn leave(mut self) -> LeaveReport {
-        let Node {
-            shared,
-            actor,
-            dispatcher,
-            services,
-            ..
-        } = &self.node;
-        let half = LEAVE_DEADLINE.saturating_sub(send_early_output(&self.node).await) / 2;
-        futures::join!(services.leave(), self.node.rosters.leave());
-        let (finished_by, flushed_by) = (Instant::now() + FINISH_DEADLINE, Instant::now() + half);
-        // Drain in this order, because clients make requests and request handlers make calls.
-        futures::join!(
-            OptionFuture::from(self.clients.map(AdminService::shutdown)),
-            self.listeners.drain()
-        );
-        let is_mailbox_drained = actor.mark_mailbox();
-        let withdrawn = actor.withdraw().await;
-        let last = dispatcher.last_request();
-        let acked = || shared.read(|state, _| state.acked_interest_version());
-        let is_withdrawn = || withdrawn.is_none_or(|version| acked() >= version);
-        // Reserve some time for the calls in case a handler hangs.
-        wait_until(finished_by - FINISH_DEADLINE / 4, || {
-            is_withdrawn() && dispatcher.has_finished(last) && is_mailbox_drained()
-        })
-        .await;
-        if !is_mailbox_drained() {
-            tracing::warn!(target: LOG_TARGET, node = %self.node.me().node, "this node is leaving with messages in its \
-                presence actor's mailbox, which may fail. Await the last `send` before you leave");
-        }
-        let staying = StayingPeers::find(&self.node, &self.cluster);
-        while !actor.drain().await && Instant::now() < finished_by {
-            tokio::time::sleep(FLUSH_INTERVAL).await;
-        }
-        services
-            .finish_forwarding(flushed_by - FINISH_DEADLINE)
-            .await;
-        (self.node.presence())
-            .linger_all_sessions(flushed_by - LINGER_FLUSH_TIME)
-            .await;
-        // The message is sent first, so that the callers whose requests fail find the state closed.
-        futures::join!(actor.close(), async { dispatcher.close() });
-        wait_until(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
-        shared.read(|state, _| {
-            for peer in state.nodes_with_backlog() {
-                tracing::warn!(target: LOG_TARGET, node = %self.node.me().node, %peer, "this node is leaving with messages that it \
-                    could not deliver to {peer}, whose subscribers will get a gap");
-            }
-        });
-        let left_by = flushed_by + half;
-        let is_needed = || shared.read(|state, _| state.is_needed_as_voter());
-        wait_until(left_by - FINISH_DEADLINE, || !is_needed()).await;
-        if is_needed() {
-            tracing::warn!(target: LOG_TARGET, node = %self.node.me().node, "this node is leaving before it could hand over its vote. If the \
-                others report that they have no majority, start it again or run `headcount doctor`");
-        }
-        let time_left = (left_by - Instant::now()).clamp(FINISH_DEADLINE, half);
-        let outcome = self.cluster.leave(time_left).await;
-        staying.warn_if_last(&self.node, &outcome);
-        if let Some(disk) = &self.node.disk {
-            let timeout = (left_by - Instant::now()).max(FINAL_SYNC_TIMEOUT);
-            if let Err(error) = self.node.save(1, timeout).await {
-                tracing::error!(target: LOG_TARGET, node = %self.node.me().node, "this node is leaving with a data file that lacks its \
-                    last writes: {error}");
-            } else {
-                disk.is_finalized.store(true, Ordering::Release);
-            }
-        }
-        let unheard_writes = shared.read(|state, _| state.unreplicated_ops());
-        LeaveReport {
-            confirmed: outcome.confirmed,
-            unconfirmed: outcome.unconfirmed,
-            unheard_writes,
-        }
-    }
-}
-
-/// Waits until the messages and writes from before `ready` are on their way. Returns how long that took.
-async fn send_early_output(node: &Node) -> Duration {
-    let (start, shared) = (Instant::now(), &node.shared);
-    if shared.holds_calls() {
-        // Its messages may be writes.
-        wait_until(start + READY_TIMEOUT, node.actor.mark_mailbox()).await;
-    }
-    let has_output = || {
-        // The main loop has ended, so nothing else starts the waiting calls.
-        if shared.read(|it, _| it.ready().is_some()) {
-            shared.release_calls();
-        }
-        shared.has_waiting_writes() || shared.read(|it, _| it.has_early_output())
-    };
-    if !has_output() {
-        return start.elapsed().min(READY_TIMEOUT);
-    }
-    wait_until(start + READY_TIMEOUT, || !has_output()).await;
-    let is_alone = (node.shared).read(|it, _| matches!(it.ready(), Some(ReadyBy::Alone { .. })));
-    if has_output() || is_alone {
-        tracing::warn!(target: LOG_TARGET, node = %node.me().node, "this node is leaving before it has joined its cluster, so \
-            its messages and writes may reach no other node. Check `seeds`, and await `ready` first");
-    }
-    start.elapsed().min(READY_TIMEOUT)
 }
 
 /// Completes when a node that has the cluster's data may tell the application so.
@@ -263,10 +149,4 @@ async fn prepare_for_ready(node: Node, by: ReadyBy) -> ReadyBy {
         node.actor.end_legacy_sorted_sets().await;
     }
     by
-}
-
-async fn wait_until(deadline: Instant, is_done: impl Fn() -> bool) {
-    while !is_done() && Instant::now() < deadline {
-        tokio::time::sleep(FLUSH_INTERVAL).await;
-    }
 }

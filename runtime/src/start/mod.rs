@@ -5,7 +5,8 @@
 //! - `joining`: binding the port, loading the data file and contacting the seeds
 //! - `own_ports`: whether a port that is in use belongs to this process
 //! - `main_loop`: the thread's main loop
-//! - `last_copy`: the warning of the last node to leave
+//! - `leave`: the graceful leave, and the flush when the last handle is dropped
+//! - `last_copy`: what the last node to stop does with the data
 //! - `external_services`: the key file, HTTP and the Redis protocol, of which a simulated node has
 //!   only the last
 //! - `keepalive`: link heartbeats while the node's thread is busy, which a simulated node does not
@@ -16,6 +17,7 @@ mod external_services;
 mod joining;
 mod keepalive;
 mod last_copy;
+mod leave;
 mod main_loop;
 mod own_ports;
 pub(crate) mod simulated;
@@ -39,10 +41,11 @@ use tokio_util::sync::CancellationToken;
 use self::external_services::{ExternalListeners, ExternalServices, Host};
 use self::joining::{JoinConfig, Joined};
 use self::keepalive::Keepalive;
+use self::last_copy::{LastCopy, OnLoss};
 use self::main_loop::Runner;
 use self::own_ports::OwnPorts;
 use crate::config::Interface;
-use crate::node::{MembershipCache, Node, NodeBuilder, NodeError, StopReason};
+use crate::node::{Control, MembershipCache, Node, NodeBuilder, NodeError, StopReason};
 use crate::persistence::{
     ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
 };
@@ -240,7 +243,7 @@ async fn run(
         copies,
         consensus,
         merger,
-        kept: _,
+        kept,
         sync_times,
         cluster_name,
         zone,
@@ -329,7 +332,7 @@ async fn run(
         #[cfg(feature = "resp")]
         resp: Arc::default(),
         member_cache: Arc::new(MembershipCache::new(&cluster)),
-        commands: mpsc::channel(1).0,
+        control: Arc::new(Control::detached()),
         ready: ready.subscribe(),
         stopped: stopped.subscribe(),
         runtime: tokio::runtime::Handle::current(),
@@ -340,6 +343,11 @@ async fn run(
     #[cfg(feature = "metrics")]
     let _publishing = crate::metrics::facade::spawn_publisher(node.clone());
     let (commands, command_rx) = mpsc::channel(1);
+    let last_copy = LastCopy::new(kept, OnLoss::of(&host));
+    let control = Arc::new(match host {
+        Host::OwnThread(_) => Control::flushing(commands, &last_copy.reporter),
+        Host::Simulation(_) => Control::without_flush(commands),
+    });
     let listeners = match host {
         Host::OwnThread(external) => external.start(&node),
         Host::Simulation(config) => ExternalListeners::simulated(&node, &config),
@@ -354,11 +362,12 @@ async fn run(
                 stopped,
                 clients: None,
                 listeners,
+                last_copy,
                 becoming_ready: JoinSet::new(),
             };
             if started
                 .send(Ok(Node {
-                    commands,
+                    control,
                     ..node.clone()
                 }))
                 .is_ok()

@@ -52,7 +52,7 @@ async fn peers_keep_a_node_up_and_linked_while_its_state_is_locked() {
     // detection takes.
     for victim in victims {
         let crashed = victim.me();
-        drop(victim);
+        victim.kill();
         let event = tokio::time::timeout(DEADLINE, members.recv())
             .await
             .unwrap()

@@ -20,6 +20,7 @@ mod late_joiner;
 mod members;
 mod presence_actor;
 mod rosters;
+mod stopping;
 mod stuck_rule;
 mod tracking;
 mod typed_data;

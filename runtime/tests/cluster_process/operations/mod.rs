@@ -8,6 +8,7 @@ mod deploy;
 mod files_at_start;
 mod from_0_1;
 mod full_shutdown;
+mod last_node;
 mod mixed_hosts;
 mod upgrade;
 mod voters;

@@ -1,9 +1,12 @@
 //! Nodes that leave gracefully.
 
+use std::time::Duration;
+
 use futures::{FutureExt, StreamExt};
 use headcount::Presence;
 use headcount::membership::{GoneReason, MemberState};
-use headcount_simulations::Simulation;
+use headcount::node::{DataOutcome, LEAVE_DEADLINE};
+use headcount_simulations::{Simulation, World, seeds};
 
 use crate::inspect::{members, owned_entries, secs, set};
 use crate::seeds::seeds_with;
@@ -53,4 +56,70 @@ fn a_node_that_leaves_is_gone_at_once_and_its_last_write_is_kept() {
             assert_eq!(members(world, "c", "lobby"), set(&["last words"]));
         });
     }
+}
+
+const LATENCY: Duration = Duration::from_millis(50);
+
+/// Makes `a` the only node, with data, and boots `b`. Its seed probe arrives after three times the
+/// latency, and its first gossip after five.
+fn with_successor(seed: u64, scenario: impl FnOnce(&mut World) + Send) {
+    let simulation = Simulation::of(["a", "b"]).seed(seed);
+    let latency = LATENCY..LATENCY + Duration::from_millis(1);
+    simulation.latency(latency).run(|world| {
+        world.start_all();
+        world.on("a", async |presence| {
+            presence.sadd("banned", "mallory").await.unwrap()
+        });
+        assert_eq!(world.leave("b").data, DataOutcome::Safe);
+        world.boot("b");
+        scenario(world);
+    });
+}
+
+#[test]
+fn the_last_node_waits_for_a_successor_at_any_stage_of_its_join() {
+    for seed in seeds(0..4) {
+        with_successor(seed, |world| {
+            world.run_for(LATENCY * 7 / 2);
+            assert_eq!(world.state_of("b", "a"), None);
+            world.run_for(LATENCY * 2 * u32::try_from(seed % 4).unwrap());
+            assert!(!world.is_ready("b"));
+            let report = world.leave("a");
+            assert_eq!(report.data, DataOutcome::Safe, "{report}");
+            world.until("b is ready", secs(1), |world| world.is_ready("b"));
+            assert_eq!(members(world, "b", "banned"), set(&["mallory"]));
+        });
+    }
+}
+
+#[test]
+fn a_successor_that_never_finishes_delays_the_leave_only_until_its_deadline() {
+    for seed in seeds(0..4) {
+        with_successor(seed, |world| {
+            world.run_for(LATENCY * (4 + u32::try_from(seed % 4).unwrap()));
+            world.pause("b");
+            let started_at = world.now();
+            let report = world.leave("a");
+            assert_eq!(report.data, DataOutcome::Discarded, "{report}");
+            assert!(world.now() - started_at <= LEAVE_DEADLINE);
+        });
+    }
+}
+
+#[test]
+fn the_last_node_does_not_wait_for_a_node_that_has_left() {
+    Simulation::of(["a", "b"]).run(|world| {
+        world.start_all();
+        world.on("a", async |presence| {
+            presence.sadd("banned", "mallory").await.unwrap()
+        });
+        world.leave("b");
+        let started_at = world.now();
+        let report = world.leave("a");
+        assert!(world.now() - started_at < secs(1));
+        assert_eq!(
+            (report.check(), report.data),
+            (Ok(()), DataOutcome::Discarded)
+        );
+    });
 }

@@ -11,7 +11,8 @@ use headcount::backend::redis::RedisNode;
 use headcount::console::ConsoleNode;
 use headcount::membership::MemberState;
 use headcount::node::ReadyBy;
-use headcount::{Node, NodeError};
+use headcount::{Error, Node, NodeError};
+use tracing::warn;
 
 /// A node that the CLI runs and the console controls.
 pub(crate) trait CliNode {
@@ -47,8 +48,11 @@ pub(crate) trait CliNode {
         Ok(())
     }
 
-    /// Leaves gracefully. Returns a warning if the leave was incomplete.
-    async fn leave(self) -> Option<String>;
+    /// Leaves gracefully. Logs a warning if the leave was incomplete.
+    ///
+    /// # Errors
+    /// If data is lost.
+    async fn leave(self) -> Result<(), Error>;
 }
 
 /// A node of a cluster, and the cluster's name.
@@ -114,9 +118,12 @@ impl CliNode for ClusterNode {
         self.node.reload_users(&config.resp)
     }
 
-    async fn leave(self) -> Option<String> {
+    async fn leave(self) -> Result<(), Error> {
         let report = self.node.leave().await;
-        (!report.unconfirmed.is_empty()).then(|| report.to_string())
+        if !report.unconfirmed.is_empty() {
+            warn!("{report}");
+        }
+        report.check()
     }
 }
 
@@ -155,11 +162,11 @@ impl CliNode for RedisNode {
         std::future::pending().await
     }
 
-    async fn leave(self) -> Option<String> {
-        let failed = self.leave().await.err()?;
-        Some(format!(
-            "this node could not deregister from Redis: {failed}"
-        ))
+    async fn leave(self) -> Result<(), Error> {
+        if let Err(failed) = self.leave().await {
+            warn!("this node could not deregister from Redis: {failed}");
+        }
+        Ok(())
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) type CliError = Box<dyn Display>;
 /// Runs a node until it is asked to leave.
 ///
 /// # Errors
-/// If the node cannot start, or stops by itself.
+/// If the node cannot start, stops by itself, or loses data when it leaves.
 pub(crate) async fn run(args: &NodeArgs) -> Result<ExitCode, CliError> {
     let no_signals = |e| failure(format!("cannot listen for signals: {e}"));
     let mut signals = Signals::new().map_err(no_signals)?;
@@ -66,6 +66,8 @@ pub(crate) async fn run(args: &NodeArgs) -> Result<ExitCode, CliError> {
     if has_file && code == ExitCode::SUCCESS {
         node.save(1, FLUSH_TIMEOUT).await.map_err(failure)?;
     }
+    // After a second signal, a drop would wait for the leave.
+    node.kill();
     Ok(code)
 }
 
@@ -150,8 +152,8 @@ async fn run_until_shutdown(
         cause = Box::pin(serve(&node, args, &output)) => cause,
     };
     let end = match cause {
-        ShutdownCause::Signal(signal) => Ok(leave(node, signal, signals).await),
-        ShutdownCause::Console(trigger) => Ok(leave(node, trigger, signals).await),
+        ShutdownCause::Signal(signal) => leave(node, signal, signals).await,
+        ShutdownCause::Console(trigger) => leave(node, trigger, signals).await,
         ShutdownCause::Stopped(reason) => Err(failure(reason)),
     };
     output.finish(FLUSH_TIMEOUT).await;
@@ -292,20 +294,19 @@ async fn serve(node: &impl CliNode, args: &NodeArgs, output: &Output) -> Shutdow
 }
 
 /// Leaves gracefully. A second signal aborts the leave immediately.
-async fn leave(node: impl CliNode, cause: &str, signals: &mut Signals) -> ExitCode {
+async fn leave(
+    node: impl CliNode,
+    cause: &str,
+    signals: &mut Signals,
+) -> Result<ExitCode, CliError> {
     info!("{cause}: leaving");
     tokio::select! {
         biased;
         signal = signals.next_repeat() => {
             warn!("{signal} again: exiting without waiting for peers");
-            ExitCode::from(EXIT_INTERRUPTED)
+            Ok(ExitCode::from(EXIT_INTERRUPTED))
         }
-        warning = node.leave() => {
-            if let Some(warning) = warning {
-                warn!("{warning}");
-            }
-            ExitCode::SUCCESS
-        }
+        left = node.leave() => left.map(|()| ExitCode::SUCCESS).map_err(failure),
     }
 }
 
