@@ -6,6 +6,7 @@
  * - `WRONGTYPE`, `OOM`, `TRYAGAIN` and `ERR` are the same as in Redis.
  * - `CLOSED`: the node has left, or the handle has ended.
  * - `NOTSAVED`: `save` found too few persistent nodes, or a disk failed or timed out. The writes remain.
+ * - `DATALOST`: the node has left, but it may have had the only copy of the data, and could not save it.
  * - `BADOPTION`: an option is invalid, or a roster's or a channel's argument.
  * - `NOSTART`: the node could not start.
  * - `BACKEND`: Redis is unreachable or has refused the call.

@@ -14,6 +14,7 @@ import { type NodeOptions, checkRedisOptions, environment, selectsRedis, toOptio
 import { Lock } from "./data/lock.js";
 import { Matchmaking } from "./game/matchmaking.js";
 import { type Ending, Presence } from "./data/presence.js";
+import { failAtExit, stopWithProcess } from "./process-end.js";
 import { type ClusterFeature, unsupportedError } from "./native/redis-backend.js";
 import { RoomHost } from "./native/room-host.js";
 import { Rooms, type RoomsOptions } from "./game/rooms.js";
@@ -107,7 +108,9 @@ export interface NodeEvents {
  * await node.roster("lobby").track("alice", { level: 7 });
  * ```
  *
- * If the process, or the worker thread that started the node, exits without `leave`, the other nodes see a crash.
+ * If the process exits without `leave`, the node first passes on its writes, for at most a second, and the other nodes
+ * see a crash. They also do when the worker thread that started it ends. If a signal such as SIGINT or SIGTERM ends the
+ * process because the application has no listener for it, the node leaves first.
  */
 export class Node extends EventEmitter<NodeEvents> {
   readonly presence: Presence;
@@ -125,6 +128,7 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Resolves with the first call of `ready` that succeeds. */
   readonly #wasReady = new Promise<void>((resolve) => (this.#resolveWasReady = resolve));
   #leaving?: Promise<string>;
+  readonly #forgetProcess: () => void;
 
   private constructor(id: number, dispatcher: Dispatcher) {
     super();
@@ -133,6 +137,13 @@ export class Node extends EventEmitter<NodeEvents> {
     dispatcher.isOnRedis = native.isOnRedis(id);
     dispatcher.handle = native.presence(id);
     this.presence = new Presence(dispatcher.handle, dispatcher, !dispatcher.isOnRedis);
+    this.#forgetProcess = stopWithProcess({
+      flush: () => native.flushAndStop(id),
+      leave: () => {
+        for (const flush of this.beforeLeave) flush();
+        native.leaveBlocking(id);
+      },
+    });
     dispatcher.listen(0, {
       item: (member) => this.emit("member", JSON.parse(member as string) as Member),
       end: () => this.#end("it had stopped before"),
@@ -381,9 +392,23 @@ export class Node extends EventEmitter<NodeEvents> {
    *
    * It first waits up to 10 s for the calls that are queued behind atomic commands. The rest reject with `CLOSED`. A
    * node that has messages or writes from before it was ready waits up to 4 s for that, and otherwise warns.
+   *
+   * A node that has the only copy of the data waits up to 7 s for one that is joining. Without such a successor or a
+   * `dataDir`, a node on loopback saves the data for the next start. If it cannot, or listens on a network address, this
+   * rejects with `DATALOST` once the node has stopped. Set `saveOnLeave` to false if the data is disposable.
    */
   leave(): Promise<string> {
     return (this.#leaving ??= this.#leave());
+  }
+
+  /** @internal Like `leave`, for a framework's shutdown, which must continue. A loss of data sets the exit code. */
+  async leaveInShutdown(): Promise<void> {
+    try {
+      await this.leave();
+    } catch (error) {
+      if ((error as HeadcountError).code !== "DATALOST") throw error;
+      failAtExit();
+    }
   }
 
   /** @internal Makes `leave` wait for work that ends soon, and does not fail. */
@@ -402,14 +427,16 @@ export class Node extends EventEmitter<NodeEvents> {
     const call = nextCallId();
     this.#dispatcher.remove(0);
     native.leave(this.#id, call);
-    const report = (await this.#dispatcher.waitFor(call).catch(reportFailedLeave)) as string;
-    const logged = writeLog(native.takeLeaveLog());
-    this.#end("");
-    await logged;
-    return report;
+    try {
+      return (await this.#dispatcher.waitFor(call).catch(reportFailedLeave)) as string;
+    } finally {
+      const logged = writeLog(native.takeLeaveLog());
+      this.#end("");
+      await logged;
+    }
   }
 
-  /** Stops the node immediately, as if it had crashed. */
+  /** Stops the node immediately, as if it had crashed. It neither flushes its writes nor saves the data. */
   kill(): void {
     native.kill(this.#id);
     this.#end("killed");
@@ -417,6 +444,7 @@ export class Node extends EventEmitter<NodeEvents> {
 
   #end(report: string): void {
     this.#leaving ??= Promise.resolve(report);
+    this.#forgetProcess();
     this.#dispatcher.remove(0);
     this.#dispatcher.close();
     native.kill(this.#id);

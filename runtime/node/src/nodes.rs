@@ -291,21 +291,43 @@ fn queue_of(node_index: u32) -> Result<Arc<EventQueue>, CodedError> {
 #[napi]
 pub fn leave(node_index: u32, call: CallId) -> Result<(), CodedError> {
     let (node, queue) = lookup_any(node_index)?;
-    let turn = turn_of(&node);
+    let leaving = leave_in_turn(node);
     RUNTIME.spawn(async move {
-        // The earlier calls have been sent or have failed.
-        drop(turn.await);
-        let report = match backend_of(&node) {
-            Backend::Cluster(node) => Ok(node.clone().leave().await.to_string()),
-            Backend::Redis(node) => (node.clone().leave().await)
-                .map(|()| "Redis has removed its ephemeral entries".to_owned()),
-        };
-        drop(node);
-        let report = report.map_err(|error| command_error(&error));
-        queue.complete(call, report.map(ReturnValue::Text));
+        queue.complete(call, leaving.await.map(ReturnValue::Text));
         queue.close();
     });
     Ok(())
+}
+
+/// Like [`leave`], but blocks JavaScript, for a process that a signal is about to end.
+#[napi]
+pub fn leave_blocking(node_index: u32) -> Result<(), CodedError> {
+    let leaving = leave_in_turn(with_node(node_index, AnyNode::clone)?);
+    RUNTIME.block_on(leaving).map(drop)
+}
+
+fn leave_in_turn(node: AnyNode) -> impl Future<Output = Result<String, CodedError>> {
+    let turn = turn_of(&node);
+    async move {
+        // The earlier calls have been sent or have failed.
+        drop(turn.await);
+        let report = match backend_of(&node) {
+            Backend::Cluster(node) => {
+                let report = node.clone().leave().await;
+                report.check().map(|()| report.to_string())
+            }
+            Backend::Redis(node) => (node.clone().leave().await)
+                .map(|()| "Redis has removed its ephemeral entries".to_owned()),
+        };
+        report.map_err(|error| command_error(&error))
+    }
+}
+
+/// Blocks until a cluster node has passed on its writes and stopped, for a process that is exiting.
+/// Redis already has every write that was awaited.
+#[napi]
+pub fn flush_and_stop(node_index: u32) -> Result<(), CodedError> {
+    with_node(node_index, |node| node.cluster().map(Node::flush_and_stop)).map(drop)
 }
 
 /// On Redis, waits until the calls so far have been sent.

@@ -66,6 +66,8 @@ export interface Native {
   stats(node: number): string;
   save(node: number, nodes: number, milliseconds: number, call: number): void;
   leave(node: number, call: number): void;
+  leaveBlocking(node: number): void;
+  flushAndStop(node: number): void;
   takeLeaveLog(): string;
   kill(node: number): void;
 

@@ -57,6 +57,6 @@ export class SharedNode {
     this.ready?.delayLeave(Promise.all([left, remaining > 0 && sleep(remaining)]));
     await left;
     this.#users--;
-    if (this.#users === 0 && this.#ownsNode) await (await this.#node).leave();
+    if (this.#users === 0 && this.#ownsNode) await (await this.#node).leaveInShutdown();
   }
 }

@@ -121,7 +121,8 @@ function watchProcess(): void {
     for (const earlier of uncaught.keys()) if (!earlier.hasUncaughtException) uncaught.delete(earlier);
     if (supervisor) uncaught.set(supervisor, { error: summarize(error), thrownAt: performance.now() });
   });
-  process.on("exit", () => reportCrashes(true));
+  // Before the listener that stops the node.
+  process.prependListener("exit", () => reportCrashes(true));
   const init = (_id: number, type: string, _trigger: number, resource: object): void => {
     if (type !== "Timeout") return;
     const timer = resource as NodeTimer;

@@ -148,6 +148,6 @@ export class SharedState {
     this.topics.removeAll();
     await this.draining;
     const node = await this.node;
-    if (this.#ownsNode) await node.leave();
+    if (this.#ownsNode) await node.leaveInShutdown();
   }
 }

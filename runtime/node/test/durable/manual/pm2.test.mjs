@@ -163,16 +163,11 @@ for (const [name, instances, change] of SETUPS) {
       }
       assert.doesNotMatch(log(), /last to leave|no other node acknowledged|HeadcountWarning/);
 
-      if (name === "as printed") {
-        await run("pm2 restart colyseus-app");
-        await check();
-        await run("pm2 kill");
-        await run(start);
-        await check();
-      } else {
-        await run("pm2 stop colyseus-app");
-        assert.match(log(), /this node is the last to leave/);
-      }
+      await run("pm2 restart colyseus-app");
+      await check();
+      await run("pm2 kill");
+      await run(start);
+      await check();
     },
   );
 }
