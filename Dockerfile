@@ -1,6 +1,11 @@
 # The image of a standalone node. docs/guides/deploy/standalone-nodes.md explains how to run it.
 #
 #   docker build --tag headcount:0.2.0 .
+#   (umask 077; echo "HEADCOUNT_KEYS=$(docker run --rm headcount:0.2.0 keygen)" >.env)   # once; copy it to the others
+#   docker run --detach --restart unless-stopped --stop-timeout 30 --network host --env-file .env \
+#     --volume headcount:/var/lib/headcount --env HEADCOUNT_DATA_DIR=/var/lib/headcount \
+#     --env HEADCOUNT_LISTEN=0.0.0.0:7946 --env HEADCOUNT_ADVERTISE=auto \
+#     --env HEADCOUNT_SEEDS=10.0.0.1:7946,10.0.0.2:7946,10.0.0.3:7946 headcount:0.2.0   # on each of these machines
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .

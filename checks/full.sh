@@ -120,8 +120,11 @@ real_time_suites() {
     if has_namespaces; then
         step "firewalls, in network namespaces" \
             run_tests 0 --run-ignored only --filterset 'binary(cluster_process) & test(firewall::)'
+        # The long part `deploy` runs the other deploys.
+        step "a rolling deploy, and the Docker and Kubernetes recipes, in network namespaces" run_tests 0 --run-ignored only \
+            --filterset 'binary(cluster_process) & test(/a_rolling_deploy.*dns_name|recipes::(compose|docker|kubernetes)::/)'
     else
-        add_to_summary "SKIPPED        firewalls: they need Linux with user namespaces, iproute2 and nftables"
+        add_to_summary "SKIPPED        firewalls and deploys: they need Linux with user namespaces, iproute2 and nftables"
     fi
 }
 

@@ -372,7 +372,28 @@ long_install() {
     step "installation, in each way" runtime/tests/install/run
 }
 
+validate_deployment_files() {
+    local validate=checks/validate-deployment-files program=$built/headcount package
+    for package in docker-compose etcd; do
+        install_from_conda_forge "$package"
+    done
+    install_from_conda_forge kubectl '' kubernetes-client
+    install_from_conda_forge kube-apiserver '' kubernetes-server
+    ! needs "the systemd unit" systemd-analyze || step "the systemd unit" "$validate" systemd "$program"
+    ! needs "the compose file" docker-compose || step "the compose file" "$validate" compose "$program"
+    needs "the Kubernetes manifest" etcd kube-apiserver kubectl openssl || return
+    step "the Kubernetes manifest, at an API server" "$validate" kubernetes "$program"
+}
+
 long_deploy() {
+    if has_namespaces && has curl; then
+        # They mostly wait, so more of them run at once than there are cores.
+        step "deploys with each kind of seed, and the deployment files as printed" \
+            cargo test "${workspace_flags[@]}" --test cluster_process deploys:: -- --ignored --test-threads 8
+        validate_deployment_files
+    else
+        add_to_summary "SKIPPED        deploys: they need Linux with user namespaces, iproute2, nftables and curl"
+    fi
     # Debian has promtool in the prometheus package, and installing that would start the server.
     mkdir -p "$tools"
     PATH=$PATH:$tools/usr/bin

@@ -35,11 +35,12 @@ install() {
     fi
 }
 
-# Installs a program that Debian lacks below cargo's target directory, where that is possible.
+# Installs a program that Debian lacks below cargo's target directory, where that is possible. The optional
+# arguments are a version, and the package if it has another name than the program.
 install_from_conda_forge() {
     PATH=$PATH:$tools/$1/bin
     if ! has "$1" && has micromamba; then
-        step "install $1" micromamba create --yes --prefix "$tools/$1" --channel conda-forge "$1${2:+=$2}"
+        step "install $1" micromamba create --yes --prefix "$tools/$1" --channel conda-forge "${3:-$1}${2:+=$2}"
     fi
 }
 

@@ -1,7 +1,9 @@
 # Three persistent voters and any number of replicas on one machine, for development. Their ports are published on
 # loopback only.
 #
-#   docker compose --file examples/deploy/compose.yaml up --build --wait
+#   docker build --tag headcount:0.2.0 .
+#   (umask 077; echo "CLUSTER_KEY=$(docker run --rm headcount:0.2.0 keygen)" >examples/deploy/.env)   # once
+#   docker compose --file examples/deploy/compose.yaml up --wait
 #   redis-cli -p 6379 -a local-password SADD lobby alice
 #   redis-cli -p 6380 --user game -a local-game-password SMEMBERS lobby
 #   docker compose --file examples/deploy/compose.yaml up --wait --scale replica=5
@@ -10,9 +12,9 @@
 name: headcount
 
 x-node: &node
-  build: ../..
+  image: headcount:0.2.0
   restart: unless-stopped
-  # This name resolves to all running containers.
+  # This name resolves to all running containers, including those that are not healthy yet.
   networks: { default: { aliases: [headcount] } }
   configs: [{ source: users, target: /etc/headcount/users.acl }]
   # On SIGTERM a node finishes its open calls and leaves gracefully.
@@ -27,7 +29,7 @@ x-settings: &settings
   HEADCOUNT_LISTEN: 0.0.0.0:7946
   HEADCOUNT_ADVERTISE: auto
   HEADCOUNT_SEEDS: headcount:7946
-  HEADCOUNT_CLUSTER_SIZE: "3"
+  HEADCOUNT_KEYS: ${CLUSTER_KEY:?create the file .env with the command at the top of compose.yaml}
   HEADCOUNT_HTTP: 0.0.0.0:7948
   HEADCOUNT_HTTP_TOKEN: ${HTTP_TOKEN:-local-dashboard-token}
   HEADCOUNT_RESP_LISTEN: 0.0.0.0:6379

@@ -4,12 +4,10 @@
 #   docker build --tag headcount:0.2.0 .
 #   kubectl create secret generic headcount --from-literal=keys="$(headcount keygen)" \
 #     --from-literal=http-token="$(headcount keygen)" --from-literal=resp-password="$(headcount keygen)" \
-#     --from-literal=users.acl="$(sed "s|local-game-password|$(headcount keygen)|" examples/deploy/users.acl)" \
-#     && kubectl create configmap headcount --from-literal=cluster="$(kubectl get secret headcount -o jsonpath='{.metadata.namespace}')"
+#     --from-literal=users.acl="$(sed "s|local-game-password|$(headcount keygen)|" examples/deploy/users.acl)"
 #   kubectl apply -f examples/deploy/kubernetes.yaml
 #
-# The ConfigMap names a new cluster after its namespace. Never add it to a deployment that has already run, or change it
-# there. In a copy of a namespace, create it anew.
+# In a copy of a namespace, create the secret anew: its volumes have the original's cluster id, so only the key differs.
 #
 # Without a local CLI, `docker run --rm headcount:0.2.0 keygen` makes the secrets. prometheus.yaml has the scrape settings.
 apiVersion: v1
@@ -18,7 +16,7 @@ metadata:
   name: headcount
 spec:
   clusterIP: None
-  # A node finds the others before it is ready.
+  # After a full shutdown no pod is ready until it has found the others, so DNS must list those that are not ready.
   publishNotReadyAddresses: true
   selector:
     app: headcount
@@ -43,7 +41,6 @@ metadata:
   name: headcount
 spec:
   serviceName: headcount
-  # HEADCOUNT_CLUSTER_SIZE below is the same number.
   replicas: 3
   # No pod is ready alone, so none may wait for the one before it.
   podManagementPolicy: Parallel
@@ -91,14 +88,12 @@ spec:
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
             - name: HEADCOUNT_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            # Without the ConfigMap, the name is "headcount".
+            # Without this ConfigMap, the name is "headcount". It cannot change once the cluster has data.
             - name: HEADCOUNT_CLUSTER
               valueFrom: { configMapKeyRef: { name: headcount, key: cluster, optional: true } }
             # Empty unless Kubernetes copies the node's topology labels to its pods.
             - name: HEADCOUNT_ZONE
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
-            # An update stops at the first pod that cannot reach the others.
-            - { name: HEADCOUNT_CLUSTER_SIZE, value: "3" }
             - { name: HEADCOUNT_DATA_DIR, value: /var/lib/headcount }
             # In a pod with an IPv6 address, 0.0.0.0 means [::].
             - { name: HEADCOUNT_LISTEN, value: "0.0.0.0:7946" }
@@ -204,7 +199,6 @@ spec:
               env:
                 - name: HEADCOUNT_CLUSTER
                   valueFrom: { configMapKeyRef: { name: headcount, key: cluster, optional: true } }
-                - { name: HEADCOUNT_CLUSTER_SIZE, value: "3" }
                 - { name: HEADCOUNT_SEEDS, value: "headcount:7946" }
                 - { name: HEADCOUNT_KEYS_FILE, value: /etc/headcount/keys }
                 - { name: HEADCOUNT_HOME_REQUIRES, value: majority }

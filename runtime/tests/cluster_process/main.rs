@@ -10,6 +10,8 @@
 #![allow(clippy::unwrap_used)]
 
 mod cli;
+#[cfg(all(feature = "http", feature = "resp"))]
+mod deploys;
 mod harness;
 mod hosting;
 #[cfg(all(feature = "resp", target_os = "linux"))]

@@ -8,24 +8,41 @@ use std::process::{Child, Command, Stdio};
 pub(crate) const KEY: &str = "AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA=";
 
 /// A network namespace, which lasts as long as a process that waits for its standard input.
-pub(crate) struct Namespace(Child);
+pub(crate) struct Namespace {
+    holder: Child,
+    /// The options with which `nsenter` joins the holder.
+    entry: &'static [&'static str],
+}
+
+/// The holder's script. Its line of output says that the namespace exists.
+pub(crate) const HOLD: &str = "echo; read _";
 
 impl Namespace {
     fn new(mut unshare: Command) -> Self {
-        unshare.args(["--net", "sh", "-c", "echo; read _"]);
+        unshare.args(["--net", "sh", "-c", HOLD]);
+        Self::held_by(unshare, &["--user", "--net", "--preserve-credentials"])
+    }
+
+    /// Starts a command that creates namespaces, and then runs [`HOLD`] in them.
+    pub(crate) fn held_by(mut unshare: Command, entry: &'static [&'static str]) -> Self {
         unshare.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = unshare.spawn().unwrap();
-        let mut output = BufReader::new(child.stdout.take().unwrap());
+        let mut holder = unshare.spawn().unwrap();
+        let mut output = BufReader::new(holder.stdout.take().unwrap());
         let read = output.read_line(&mut String::new()).unwrap();
-        let namespace = Self(child);
+        let namespace = Self { holder, entry };
         assert_eq!(read, 1, "no namespace was created");
         namespace
     }
 
+    /// The process ID by which `ip` names the namespace.
+    pub(crate) fn id(&self) -> u32 {
+        self.holder.id()
+    }
+
     pub(crate) fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
-        command.args(["--target", &self.0.id().to_string(), "--user", "--net"]);
-        command.args(["--preserve-credentials", program]);
+        command.args(["--target", &self.id().to_string()]);
+        command.args(self.entry).arg(program);
         command
     }
 
@@ -44,8 +61,8 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.holder.kill();
+        let _ = self.holder.wait();
     }
 }
 
@@ -64,7 +81,7 @@ pub(crate) fn machines() -> ([Namespace; 3], Namespace) {
         let host = Namespace::new(bridge.command("unshare"));
         bridge.run(&format!(
             "ip link add name port{index} master switch up type veth peer name eth0 netns {}",
-            host.0.id()
+            host.id()
         ));
         let address = ip(index);
         host.run(&format!(
@@ -73,4 +90,37 @@ pub(crate) fn machines() -> ([Namespace; 3], Namespace) {
         host
     });
     (hosts, bridge)
+}
+
+#[cfg(all(feature = "http", feature = "resp"))]
+pub(crate) fn shell(script: &str) {
+    assert!(
+        Command::new("sh")
+            .args(["-ec", script])
+            .status()
+            .unwrap()
+            .success(),
+        "{script}"
+    );
+}
+
+/// Runs the current test again in network and mount namespaces of its own, where it calls `test`.
+#[cfg(all(feature = "http", feature = "resp"))]
+pub(crate) fn in_namespaces(test: impl FnOnce()) {
+    const MARKER: &str = "IS_IN_NAMESPACES";
+    if std::env::var_os(MARKER).is_some() {
+        shell("ip link set lo up");
+        return test();
+    }
+    let mut command = Command::new("unshare");
+    command
+        .args(["--map-root-user", "--net", "--mount"])
+        .arg(std::env::current_exe().unwrap());
+    command.args([
+        "--ignored",
+        "--exact",
+        std::thread::current().name().unwrap(),
+    ]);
+    let output = String::from_utf8(command.env(MARKER, "1").output().unwrap().stdout).unwrap();
+    assert!(output.contains("ok. 1 passed"), "{output}");
 }

@@ -1,6 +1,6 @@
 //! What an operator sees: probes, metrics and alerts.
 
-#[cfg(all(feature = "http", feature = "resp"))]
+#[cfg(all(feature = "http", feature = "resp", target_os = "linux"))]
 mod alerts;
 #[cfg(all(feature = "http", feature = "resp"))]
 mod health;

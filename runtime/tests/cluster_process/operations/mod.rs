@@ -1,9 +1,7 @@
-//! An operator's tasks: deployments, backups, shutdowns, upgrades and changes of the voters.
+//! An operator's tasks: backups, shutdowns, upgrades and changes of the voters.
 
 #[cfg(all(feature = "http", feature = "resp"))]
 mod backups;
-#[cfg(all(feature = "http", feature = "resp"))]
-mod deploy;
 #[cfg(feature = "resp")]
 mod files_at_start;
 mod from_0_1;

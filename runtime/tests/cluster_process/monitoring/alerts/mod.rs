@@ -10,11 +10,11 @@ mod resources;
 mod restarts;
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use self::promtool::{RULES, Recording, Scrape, fires, firing, scrape};
 use crate::membership::keys::keygen;
+use crate::namespaces::{in_namespaces, shell};
 use crate::process::Plan;
 use crate::redis_cluster::{MAJORITY, PRIMARY, Server};
 use crate::wait::blocking_until;
@@ -42,37 +42,6 @@ fn until_reported(server: &Server, alerts: &[&str], diagnosis: &str) {
         until_fires_under_load(server, alert, || {});
     }
     server.until_diagnosed(diagnosis);
-}
-
-fn shell(script: &str) {
-    assert!(
-        Command::new("sh")
-            .args(["-ec", script])
-            .status()
-            .unwrap()
-            .success(),
-        "{script}"
-    );
-}
-
-/// Runs the current test again in network and mount namespaces of its own, where it calls `test`.
-fn in_namespaces(test: impl FnOnce()) {
-    const MARKER: &str = "IS_IN_NAMESPACES";
-    if std::env::var_os(MARKER).is_some() {
-        shell("ip link set lo up");
-        return test();
-    }
-    let mut command = Command::new("unshare");
-    command
-        .args(["--map-root-user", "--net", "--mount"])
-        .arg(std::env::current_exe().unwrap());
-    command.args([
-        "--ignored",
-        "--exact",
-        std::thread::current().name().unwrap(),
-    ]);
-    let output = String::from_utf8(command.env(MARKER, "1").output().unwrap().stdout).unwrap();
-    assert!(output.contains("ok. 1 passed"), "{output}");
 }
 
 #[test]
@@ -160,6 +129,22 @@ fn misconfigured_nodes_are_reported() {
     );
     until_fires_under_load(&a, "ConnectionsWithoutKey", || _ = stranger.spawn().exit());
     a.until_diagnosed("with another key");
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn a_seed_that_leads_to_another_cluster_is_reported() {
+    let [staging, production, spare] = ["staging", "production", "spare"].map(Plan::new);
+    let start = |plan: &Plan, other_seed: &Plan| {
+        let mut server = Server::spawn(plan.clone().seeds([plan, other_seed]), "");
+        server.node.ready();
+        server
+    };
+    let staging = start(&staging, &production);
+    staging.node.pause();
+    let _production = start(&production, &spare);
+    staging.node.signal(rustix::process::Signal::CONT);
+    until_reported(&staging, &["OtherCluster"], "MERGE");
 }
 
 #[test]

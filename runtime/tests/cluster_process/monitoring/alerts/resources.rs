@@ -6,7 +6,8 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::promtool::{fires, scrape};
-use super::{in_namespaces, servers, shell, until_fires_under_load, until_reported};
+use super::{servers, until_fires_under_load, until_reported};
+use crate::namespaces::{in_namespaces, shell};
 use crate::process::Node;
 use crate::redis_cluster::{MAJORITY, Server};
 
