@@ -69,6 +69,13 @@ groups:
         annotations:
           summary: "A Redis port bypasses the primary, so two clients can take the same job or lock."
           description: "Restart the nodes that headcount doctor names in primary mode."
+      - alert: HeadcountOtherCluster
+        expr: headcount_condition{condition="other_cluster"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The node is in contact with another cluster of the same name and key, which has separate data."
+          description: "headcount doctor names it. Correct the seeds, or if the two should be one cluster, run MERGE."
       - alert: HeadcountAlone
         expr: headcount_links == 0
         for: 1m
