@@ -40,6 +40,8 @@ x-settings: &settings
   # A crash or a partition loses no acknowledged write. The first start needs all three nodes, then any two.
   HEADCOUNT_HOME_REQUIRES: majority
   HEADCOUNT_VOTERS: a,b,c
+  # With it, /ready fails on a node that loses the majority.
+  HEADCOUNT_CLUSTER_SIZE: "3"
 
 services:
   # A voter needs a name and a volume that outlast its container.

@@ -41,6 +41,7 @@ metadata:
   name: headcount
 spec:
   serviceName: headcount
+  # HEADCOUNT_CLUSTER_SIZE below is the same number.
   replicas: 3
   # No pod is ready alone, so none may wait for the one before it.
   podManagementPolicy: Parallel
@@ -112,6 +113,8 @@ spec:
             # A crash or a partition loses no acknowledged write. The first start needs all three nodes, then any two.
             - { name: HEADCOUNT_HOME_REQUIRES, value: majority }
             - { name: HEADCOUNT_VOTERS, value: "headcount-0,headcount-1,headcount-2" }
+            # With it, a pod that loses the majority fails its readiness probe, so clients go to the others.
+            - { name: HEADCOUNT_CLUSTER_SIZE, value: "3" }
             # Each pod holds all data. Keep the memory limit and the volume at four times this, or more.
             - { name: HEADCOUNT_LIMITS_MAX_MEMORY_BYTES, value: 512MiB }
           ports:

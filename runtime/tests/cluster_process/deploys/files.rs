@@ -97,6 +97,12 @@ fn the_parts_of_the_manifest_refer_to_each_other() {
         claim["metadata"]["name"]
     );
     let [node, backup] = [&node, &backup].map(|it| &it["containers"][0]);
+    let mut variables = node["env"].as_sequence().unwrap().iter();
+    let size = variables.find(|it| it["name"] == "HEADCOUNT_CLUSTER_SIZE");
+    assert_eq!(
+        size.unwrap()["value"].as_str().unwrap().parse().ok(),
+        set["spec"]["replicas"].as_u64()
+    );
     assert_eq!(backup["image"], node["image"]);
     for variable in backup["env"].as_sequence().unwrap() {
         assert!(node["env"].as_sequence().unwrap().contains(variable));

@@ -187,5 +187,9 @@ fn the_pods_keep_their_data_through_an_update_and_a_full_shutdown_and_are_backed
             has_succeeded && summary.contains("day.backup: 1 key"),
             "{summary}"
         );
+
+        nodes.truncate(1);
+        let is_unready = || matches!(nodes[0].host.get(7948, "/ready", ""), Some((503, _)));
+        assert!(probe_until(is_unready), "one pod of three is no majority");
     });
 }
