@@ -68,8 +68,11 @@ impl<'a> Orchestrator<'a> {
 
     /// Starts a node without a `data_dir` on the host with this number.
     pub(super) fn start(&mut self, number: u8) {
-        let host = self.network.host(&format!("host-{number}"), number, &[]);
-        self.start_on(number, host);
+        self.start_named(number, &format!("host-{number}"));
+    }
+
+    pub(super) fn start_named(&mut self, number: u8, host_name: &str) {
+        self.start_on(number, self.network.host(host_name, number, &[]));
     }
 
     pub(super) fn start_with_volume(&mut self, number: u8, host_name: &str, volume: &str) {
@@ -196,6 +199,20 @@ impl<'a> Orchestrator<'a> {
             reports.iter().all(|it| it.contains(cause))
         });
         assert!(is_explained, "not all name {cause:?}: {reports:#?}");
+    }
+
+    /// Waits until the newest node's log and `doctor` both have this text, whether or not it is ready.
+    #[track_caller]
+    pub(super) fn until_reported(&mut self, cause: &str) {
+        let mut reports = [const { String::new() }; 2];
+        let is_reported = probe_until(|| {
+            self.probe();
+            let server = self.servers.last().unwrap();
+            let warnings = server.node.log_lines("WARN").join("\n");
+            reports = [warnings, server.host.execute(&DOCTOR).1];
+            reports.iter().all(|it| it.contains(cause))
+        });
+        assert!(is_reported, "not all name {cause:?}: {reports:#?}");
     }
 
     /// Checks that each node is linked with all others and with no further one, has their writes,

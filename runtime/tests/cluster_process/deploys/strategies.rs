@@ -163,11 +163,27 @@ fn a_deploy_with_a_mistyped_port_halts(network: &Network, seed: Seed) {
     let new = replacement(seed, 1);
     cluster.stop(&[1]);
     cluster.seed_port = 7964;
-    cluster.start(new);
+    cluster.start_named(new, "new-host");
     cluster.assert_halts(":7964");
     cluster.seed_port = CLUSTER_PORT;
     roll(&mut cluster, &[new, 2, 3]);
     cluster.assert_one_cluster();
+}
+
+/// The other nodes look for this name at this address, so the node may join them all the same.
+#[test]
+#[ignore = "needs namespaces"]
+fn a_restart_in_place_with_a_mistyped_port_is_reported_and_keeps_the_data() {
+    with_network(|network| {
+        let mut cluster = Orchestrator::running(network, Seed::List);
+        cluster.stop(&[1]);
+        cluster.seed_port = 7964;
+        cluster.start(1);
+        cluster.until_reported(":7964");
+        cluster.seed_port = CLUSTER_PORT;
+        roll(&mut cluster, &[1]);
+        cluster.assert_one_cluster();
+    });
 }
 
 fn a_deploy_halts_until_dns_works_again(outage: Dns) {
