@@ -76,6 +76,7 @@ type Property = (String, Box<dyn Fn(&mut World) + Send + Sync>);
 /// use headcount_simulations::{FaultType, Simulation, reached};
 ///
 /// let simulation = Simulation::new(0).node(async |server| {
+///     server.node().ready().await?;
 ///     server.presence().owned().sadd("servers", server.name()).await?;
 ///     if server.start() > 1 {
 ///         reached("a restart");

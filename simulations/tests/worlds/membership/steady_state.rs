@@ -46,6 +46,7 @@ fn a_home_node_that_is_in_use_never_waits_for_its_lease() {
                     (config.gossip_interval, config.detection_time) = (gossip, gossip * 15);
                 })
                 .node(move |server| async move {
+                    server.node().ready().await?;
                     loop {
                         tokio::time::sleep(write_interval).await;
                         server.presence().incr(server.name()).await?;

@@ -56,6 +56,7 @@ async fn publish(chat: &History, clients: &SharedClients) -> ServerResult {
 }
 
 async fn serve(server: Server, clients: SharedClients) -> ServerResult {
+    server.node().ready().await?;
     let name = server.name().to_owned();
     let chat = chat(&server.presence());
     let last = |messages: &Vec<HistoryMessage>| Some(messages.last()?.id);
