@@ -273,7 +273,8 @@ fn the_mailbox_keeps_its_order_and_a_leave_executes_it() {
         let reply = world.on("job", async move |_| {
             let actor = node.presence_actor();
             let command = |args: &[&'static str]| {
-                Command::parse(&Vec::from_iter(args.iter().map(|it| Bytes::from(*it)))).unwrap()
+                let args: Vec<Bytes> = args.iter().map(|it| Bytes::from(*it)).collect();
+                Command::parse(&args).unwrap()
             };
             actor.do_send(command(&["INCRBY", "id", "9"]));
             let reply = actor.send(command(&["GET", "id"]));
