@@ -16,6 +16,7 @@ use std::fmt;
 use headcount_cluster::NodeId;
 
 use crate::protocol::State;
+use crate::protocol::peers::Peer;
 
 /// The persistent nodes, each with its stop record if it has one.
 type Registry = BTreeMap<NodeId, Option<BTreeSet<NodeId>>>;
@@ -101,6 +102,16 @@ impl State {
             return;
         }
         let registry = self.persistent_nodes();
+        // A partition breaks the links before the members are Down.
+        let is_unlinked = |peer: &Peer| {
+            peer.up
+                && !peer.is_established()
+                && !self.has_crashed(peer.member.origin())
+                && registry.contains_key(&peer.member.node)
+        };
+        if self.peers.values().any(is_unlinked) {
+            return;
+        }
         let running = self.peers.connected_nodes().map(|it| &it.member.node);
         let running: Vec<_> = running.filter(|it| registry.contains_key(it)).collect();
         if registry.len() > 1 {

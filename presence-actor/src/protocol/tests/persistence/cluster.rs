@@ -6,7 +6,7 @@ use bytes::Bytes;
 use headcount_cluster::GoneReason;
 
 use crate::protocol::tests::world::{World, member};
-use crate::protocol::{Checkpoint, LogWrite, Restore, State, StoredLog};
+use crate::protocol::{Checkpoint, LogWrite, Restore, StartupWait, State, StoredLog};
 use crate::types::batch_sizes::BatchSizes;
 use crate::types::limits::Limits;
 
@@ -227,9 +227,22 @@ impl PersistentCluster {
         }
     }
 
+    /// With `any`, tells a node that waits for newer files to proceed without them.
+    pub(super) fn proceed_without_files(&mut self, node: usize) {
+        if self.waits_for_files(node) && !self.nodes[node].requires_majority() {
+            assert!(self.nodes[node].proceed());
+        }
+    }
+
+    pub(super) fn waits_for_files(&self, node: usize) -> bool {
+        matches!(self.nodes[node].startup_wait(), Some(StartupWait::Files(_)))
+    }
+
+    /// Starts a node, even from an old file.
     pub(super) fn start(&mut self, node: usize) {
         self.restore(node);
         self.join(node);
+        self.proceed_without_files(node);
         self.run_rounds(if self.nodes[node].requires_majority() {
             12
         } else {
