@@ -3,7 +3,6 @@ import { createError } from "../errors.js";
 import type { NodeSource } from "../node.js";
 import { readOptions } from "../option-values.js";
 import { applicationOf } from "./protocol/names.js";
-import { warn } from "./warnings.js";
 
 export interface AdapterOptions {
   /**
@@ -116,7 +115,8 @@ export function parseArguments(
     const advice =
       REPLACEMENTS.get(name) ??
       `its options are ${[...OWN_OPTIONS].join(", ")}, and those of a node belong in the first argument`;
-    if (!OWN_OPTIONS.has(name)) warn(new Error(`the Socket.IO adapter ignores the option \`${name}\`: ${advice}`));
+    if (!OWN_OPTIONS.has(name))
+      throw createError("BADOPTION", `the Socket.IO adapter has no option \`${name}\`: ${advice}`);
   }
   const {
     key,

@@ -124,18 +124,17 @@ test("servers that come and go cause no loss for another application's packets",
   assert.deepEqual([game.losses(), later.losses()], [0, 0]);
 });
 
-test("the other options of socket.io-redis get a warning that names their replacement", (context) => {
-  const { mock } = context.mock.method(process, "emitWarning", () => {});
-  const { source, settings } = parseArguments(
-    { host: "redis", key: "shop", listen: "127.0.0.1:0" },
-    { pubClient: {}, password: "secret", seeds: [], requestsTimeout: 0, db: undefined },
-  );
+test("the other options of socket.io-redis are refused with their replacement", () => {
+  const { source, settings } = parseArguments({ key: "shop", listen: "127.0.0.1:0" }, { requestsTimeout: 0, db: undefined });
   assert.deepEqual([source, settings.application, settings.requestsTimeout], [{ listen: "127.0.0.1:0" }, "shop", 5000]);
-  const expected = [/`host`.*`seeds`/, /`pubClient`.*`seeds`/, /`password`.*`keys`/, /`seeds`.*first argument/];
-  assert.deepEqual(
-    mock.calls.map((call, index) => expected[index].test(call.arguments[0])),
-    expected.map(() => true),
-  );
+  for (const [first, second, message] of [
+    [{ host: "redis" }, {}, /`host`.*`seeds`/],
+    [{ dataClient: {} }, {}, /`dataClient`.*`fetchSockets`/],
+    [{}, { pubClient: {} }, /`pubClient`.*`seeds`/],
+    [{}, { password: "secret" }, /^(?!.*secret).*`password`.*`keys`/],
+    [{}, { seeds: [] }, /`seeds`.*first argument/],
+  ])
+    assert.throws(() => parseArguments(first, second), { code: "BADOPTION", message });
   assert.equal(parseArguments({}, { key: "" }).settings.application, "socket.io");
   for (const args of [
     ["redis://localhost"],

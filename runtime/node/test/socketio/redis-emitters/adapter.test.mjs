@@ -147,11 +147,9 @@ test("without the option, the first packet causes a warning, unless the option i
   assert.throws(() => createAdapter(server.node, { redisEmitters: "false" }), { code: "BADOPTION" });
 });
 
-test("the option dataClient is ignored with a warning", TIMEOUT, async () => {
-  const warned = nextWarning(/ignores the option `dataClient`.*fetchSockets/);
-  const create = () => createAdapter({ listen: "127.0.0.1:0", closeDelay: 0, dataClient: { sadd() {} } });
-  await client(await startServerOn(null, { create }));
-  await warned;
+test("the option dataClient is refused", () => {
+  const create = () => createAdapter({ listen: "127.0.0.1:0", dataClient: { sadd() {} } });
+  assert.throws(create, { code: "BADOPTION", message: /no option `dataClient`.*fetchSockets/ });
 });
 
 describe("with connection state recovery", () => {
