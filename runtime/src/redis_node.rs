@@ -32,8 +32,9 @@ use crate::roster::{Admission, RedisAdmission, Roster, RosterServices};
 
 impl NodeBuilder {
     /// Uses Redis instead of a cluster. Accepts a URL such as `redis://127.0.0.1:6379/0`, or a
-    /// [`RedisBuilder`]. Of this builder's settings, only the name and the limits listed at
-    /// [`RedisBuilder::limits`] apply. A warning lists any settings of a cluster node.
+    /// [`RedisBuilder`]. Of this builder's settings, the name, the cluster's name and the limits listed
+    /// at [`RedisBuilder::limits`] apply. A port or a `data_dir` stops the start, and a warning lists the
+    /// settings by which the nodes of a cluster find and trust each other.
     ///
     /// ```no_run
     /// use headcount::{Node, Presence};
@@ -75,11 +76,18 @@ impl RedisNodeBuilder {
     ///
     /// # Errors
     /// [`NodeError::Config`], and [`NodeError::Backend`] with the errors of
-    /// [`RedisBuilder::connect`].
+    /// [`RedisBuilder::connect`]. Nodes with the same key prefix must also have the same cluster name.
     pub async fn start(self) -> Result<RedisNode, NodeError> {
         self.config.check_nothing_is_lost()?;
+        self.config.check_on_redis(&self.options)?;
         let me = self.config.redis_node_name(headcount_redis::random())?;
-        let membership = Membership::start(me, self.options, self.config.presence_limits()).await?;
+        let membership = Membership::start(
+            me,
+            &self.config.cluster,
+            self.options,
+            self.config.presence_limits(),
+        )
+        .await?;
         let presence = &membership.presence;
         let (process, runtime) = (
             (presence.name(), presence.process_id()),

@@ -286,6 +286,10 @@ pub const PRESENCE_PATTERN_PREFIX: &[u8] = b"?headcount:presence:";
 pub const BROADCAST_TOPIC: &[u8] = b"\0headcount:all:1";
 pub const NODE_TOPIC_PREFIX: &str = "\0headcount:to:";
 pub const PROBE_TOPIC_PREFIX: &str = "\0headcount:probe:";
+/// Followed by a database, and by `:` and a cluster name, the channel that marks an installation.
+pub const INSTALLATION_TOPIC_PREFIX: &[u8] = b"\0headcount:installation:1:";
+/// A node publishes its start time and its installation here.
+pub const ANNOUNCEMENTS_TOPIC: &[u8] = b"\0headcount:announcements:1";
 
 // Requests
 /// Asks a node to sync its data file.

@@ -71,8 +71,8 @@ export interface NodeOptions {
   homeRequires?: "any" | "majority";
   voters?: string[];
   /**
-   * A URL such as `"redis://127.0.0.1:6379"` keeps the data in Redis or Valkey, and of these options only `name`, `redis`
-   * and `limits` then apply. `"redis"` selects the server that `redis` describes. Default `"cluster"`.
+   * A URL such as `"redis://127.0.0.1:6379"` keeps the data in Redis or Valkey, and of these options only `name`,
+   * `cluster`, `redis` and `limits` then apply. `"redis"` selects the server that `redis` describes. Default `"cluster"`.
    */
   backend?: string | URL;
   /** The options of the Redis backend. See `docs/guides/backend/redis-backend.md`. */

@@ -1,4 +1,4 @@
-//! The choice of backend: the connection options of Redis, and the settings that it leaves unused.
+//! The choice of backend: the connection options of Redis, and the settings that cannot take effect.
 
 #[cfg(feature = "redis")]
 use super::setting;
@@ -7,11 +7,11 @@ use super::{Config, ConfigError, DESCRIBED, RedisConfig, passwords};
 use crate::backend::redis::RedisBuilder;
 
 impl Config {
-    /// Rejects settings that a cluster node would have to ignore.
+    /// Rejects settings that a cluster node would have to ignore. It admits those of `[redis]` that name
+    /// no server, so that one variable can switch the backend.
     pub(crate) fn check_in_cluster(&self) -> Result<(), ConfigError> {
-        match &self.redis.url {
-            None => Ok(()),
-            Some(url) => Err(ConfigError::bad_value(
+        if let Some(url) = &self.redis.url {
+            return Err(ConfigError::bad_value(
                 "backend",
                 passwords::redact_url(url),
                 if cfg!(feature = "redis") {
@@ -20,8 +20,49 @@ impl Config {
                 } else {
                     "unset without the cargo feature `redis`; build with `--features headcount/redis`"
                 },
-            )),
+            ));
         }
+        refuse_first(
+            self.idle_of_redis(),
+            "unset on a cluster node. To keep the data in that Redis, set `backend = \"redis\"`. To \
+             protect or configure this node's own Redis port, set `resp.password` and the other \
+             `resp.*` settings",
+        )
+    }
+
+    /// Rejects settings that a node on the Redis of `options` would have to ignore. It admits those by
+    /// which the nodes of a cluster find and trust each other, so that one variable can switch the
+    /// backend.
+    #[cfg(feature = "redis")]
+    pub(crate) fn check_on_redis(&self, options: &RedisBuilder) -> Result<(), ConfigError> {
+        let services = [
+            ("http", self.http.is_some()),
+            ("resp.listen", self.resp.listen.is_some()),
+            ("resp.unix_socket", self.resp.unix_socket.is_some()),
+            ("data_dir", self.data_dir.is_some()),
+        ];
+        refuse_first(
+            keys_where(services),
+            "unset on the Redis backend, where a node opens no port and stores no file; remove it, \
+             or remove `backend`",
+        )?;
+        let repeated = RedisConfig {
+            url: self.redis.url.clone().filter(|url| options.has_url(url)),
+            ..RedisConfig::default()
+        };
+        if options.is_from_settings() || self.redis == repeated {
+            return Ok(());
+        }
+        Err(ConfigError::bad_value(
+            if self.redis.url == repeated.url {
+                "redis.*"
+            } else {
+                "backend"
+            },
+            "set",
+            "unset if `NodeBuilder::redis` gets a URL or options of its own; pass it the result of \
+             `Config::redis_options`, or start the node with `AnyNode::start`",
+        ))
     }
 
     /// Returns the keys of the settings that differ from their defaults but have no effect with a
@@ -29,7 +70,6 @@ impl Config {
     pub fn idle_over_redis(&self) -> Vec<&'static str> {
         let defaults = Self::default();
         let changed = [
-            ("cluster", self.cluster != defaults.cluster),
             ("keys", self.keys != defaults.keys),
             ("keys_file", self.keys_file != defaults.keys_file),
             ("key_mode", self.key_mode != defaults.key_mode),
@@ -44,6 +84,10 @@ impl Config {
             ("cluster_size", self.cluster_size != defaults.cluster_size),
             ("zone", self.zone != defaults.zone),
             ("data_dir", self.data_dir != defaults.data_dir),
+            (
+                "save_on_leave",
+                self.save_on_leave != defaults.save_on_leave,
+            ),
             (
                 "gossip_interval",
                 self.gossip_interval != defaults.gossip_interval,
@@ -61,118 +105,117 @@ impl Config {
             ("voters", self.voters != defaults.voters),
             ("resp.*", self.resp != defaults.resp),
         ];
-        changed
-            .into_iter()
-            .filter(|(_, changed)| *changed)
-            .map(|(key, _)| key)
-            .collect()
+        keys_where(changed)
     }
 
     /// Returns the connection options of the Redis backend, or `None` if no Redis backend is
-    /// configured. It logs a warning if the backend's URL overrides other settings.
+    /// configured.
     ///
     /// # Errors
-    /// [`ConfigError::BadValue`] for an invalid setting.
+    /// [`ConfigError::BadValue`] for a setting that is invalid, or that another one contradicts.
     #[cfg(feature = "redis")]
     pub fn redis_options(&self) -> Result<Option<RedisBuilder>, ConfigError> {
         setting::check_ranges(self)?;
-        let Some(url) = &self.redis.url else {
-            return Ok(None);
+        let options = match self.redis.url.as_deref() {
+            None => return Ok(None),
+            Some(DESCRIBED) => self.described_redis_options()?,
+            Some(url) => self.redis_options_at(url)?,
         };
-        let unused = self.idle_of_redis();
-        if !unused.is_empty() {
-            tracing::warn!(
-                "these settings have no effect, because they apply only with `backend = \"redis\"`: \
-                 {}",
-                unused.join(", ")
-            );
-        }
-        let RedisConfig {
-            host,
-            port,
-            unix_socket,
-            database,
-            user,
-            password,
-            tls,
-            ..
-        } = &self.redis;
-        let mut options = if url == DESCRIBED {
-            let options = self
-                .redis_options_at("redis://127.0.0.1:6379/0")?
-                .host_or_port(host.as_deref(), *port);
-            let options = options.database(i64::from(database.unwrap_or(0)));
-            let options = if *tls { options.tls(true) } else { options };
-            if let Some(path) = unix_socket {
-                options.unix_socket(path)
-            } else {
-                options
-            }
-        } else {
-            self.redis_options_at(url)?
-        };
-        if !url.contains('@') {
-            options = user.iter().fold(options, RedisBuilder::user);
-            options = password.iter().fold(options, RedisBuilder::password);
-        }
-        if !self.redis.sentinels.is_empty() {
-            options = options.sentinel(&self.redis.primary_name, &self.redis.sentinels);
-        }
         Ok(Some(options))
     }
 
-    /// Returns the keys of the Redis address and login settings that are set but have no effect
-    /// with this `backend`.
+    /// Returns the keys of the Redis address and login settings that are set but can have no effect
+    /// with this `backend`. A node does not start with any of them.
     pub fn idle_of_redis(&self) -> Vec<&'static str> {
-        let RedisConfig {
-            url,
-            host,
-            port,
-            unix_socket,
-            database,
-            user,
-            password,
-            tls,
-            ..
-        } = &self.redis;
-        let is_described = url.as_deref() == Some(DESCRIBED);
-        let has_credentials = url.as_ref().is_none_or(|url| url.contains('@'));
-        let set = [
-            ("redis.host", host.is_some() && !is_described),
-            ("redis.port", port.is_some() && !is_described),
-            ("redis.unix_socket", unix_socket.is_some() && !is_described),
-            ("redis.database", database.is_some() && !is_described),
-            ("redis.tls", *tls && !is_described),
-            (
-                "redis.sentinels",
-                !self.redis.sentinels.is_empty() && url.is_none(),
-            ),
-            ("redis.user", user.is_some() && has_credentials),
-            ("redis.password", password.is_some() && has_credentials),
-        ];
-        set.into_iter()
-            .filter(|(_, is_unused)| *is_unused)
-            .map(|(key, _)| key)
-            .collect()
+        let redis = &self.redis;
+        match redis.url.as_deref() {
+            None => [
+                redis.address_keys(),
+                redis.login_keys(),
+                keys_where([
+                    ("redis.database", redis.database.is_some()),
+                    ("redis.tls", redis.tls),
+                ]),
+            ]
+            .concat(),
+            Some(DESCRIBED) => redis.overridden_keys(),
+            Some(_) => redis.address_keys(),
+        }
     }
 
-    /// Returns connection options for the Redis at `url`, regardless of `backend`. All Redis
-    /// settings apply except the address and login settings.
+    /// Returns connection options for the Redis at `url`, with the settings of `[redis]`.
     ///
     /// # Errors
-    /// [`ConfigError::BadValue`] for an invalid setting.
+    /// [`ConfigError::BadValue`] for a setting that is invalid, that names a server, or that
+    /// contradicts `url`. A login is also refused if `backend` names another Redis.
     #[cfg(feature = "redis")]
     pub fn redis_options_at(&self, url: &str) -> Result<RedisBuilder, ConfigError> {
         setting::check_ranges(self)?;
-        let options = crate::RedisPresence::builder()
-            .url(url)
-            .key_prefix(self.redis.key_prefix.as_str());
-        let options = options
-            .lease(self.redis.lease)
-            .wait_for_redis(self.redis.wait_for_redis);
-        let mut options = options
-            .connect_timeout(self.redis.connect_timeout)
-            .command_timeout(self.redis.command_timeout);
+        refuse_first(
+            self.redis.address_keys(),
+            "unset beside a Redis URL, which names the server. To describe the backend in `[redis]` \
+             instead, set `backend = \"redis\"`",
+        )?;
+        if self
+            .redis
+            .url
+            .as_ref()
+            .is_some_and(|backend| backend != url)
+        {
+            refuse_first(
+                self.redis.login_keys(),
+                "unset, because it belongs to `backend`, and this URL may name another Redis. If it \
+                 is meant for this one, unset `backend` instead",
+            )?;
+        }
+        let options = self.redis_options_without_address()?.url(url);
+        match options.contradiction() {
+            None => Ok(options),
+            Some(name) => Err(ConfigError::bad_value(
+                &format!("redis.{name}"),
+                format!("not the {name} of the Redis URL"),
+                "the same or unset; give it in one place. In a URL, it is written as \
+                 redis://user:password@host:port/database, and the default database is 0",
+            )),
+        }
+    }
+
+    #[cfg(feature = "redis")]
+    fn described_redis_options(&self) -> Result<RedisBuilder, ConfigError> {
+        let redis = &self.redis;
+        refuse_first(
+            redis.overridden_keys(),
+            "unset; name the server in one way: with `redis.host` and `redis.port`, with \
+             `redis.unix_socket`, or with `redis.sentinels` and `redis.primary_name`",
+        )?;
+        let options = self.redis_options_without_address()?;
+        Ok(if !redis.sentinels.is_empty() {
+            options.sentinel(&redis.primary_name, &redis.sentinels)
+        } else if let Some(path) = &redis.unix_socket {
+            options.unix_socket(path)
+        } else {
+            options.host_or_port(redis.host.as_deref(), redis.port)
+        })
+    }
+
+    #[cfg(feature = "redis")]
+    fn redis_options_without_address(&self) -> Result<RedisBuilder, ConfigError> {
+        let redis = &self.redis;
+        let mut options = crate::RedisPresence::builder()
+            .mark_as_from_settings()
+            .key_prefix(redis.key_prefix.as_str())
+            .lease(redis.lease)
+            .wait_for_redis(redis.wait_for_redis)
+            .connect_timeout(redis.connect_timeout)
+            .command_timeout(redis.command_timeout);
+        options = redis.user.iter().fold(options, RedisBuilder::user);
+        options = redis.password.iter().fold(options, RedisBuilder::password);
+        if let Some(database) = redis.database {
+            options = options.database(i64::from(database));
+        }
+        if redis.tls {
+            options = options.tls(true);
+        }
         let read = |setting: &'static str, file: Option<&String>, contents: &str| {
             let outcome = file.map(|file| std::fs::read(file).map_err(|reason| (file, reason)));
             outcome.transpose().map_err(|(file, reason)| {
@@ -185,7 +228,6 @@ impl Config {
                 )
             })
         };
-        let redis = &self.redis;
         if let Some(pem) = read(
             "redis.root_certificates",
             redis.root_certificates.as_ref(),
@@ -212,6 +254,58 @@ impl Config {
                 "both settings, or neither",
             )),
         }
+    }
+}
+
+impl RedisConfig {
+    /// The keys of the settings that name a server.
+    fn address_keys(&self) -> Vec<&'static str> {
+        keys_where([
+            ("redis.host", self.host.is_some()),
+            ("redis.port", self.port.is_some()),
+            ("redis.unix_socket", self.unix_socket.is_some()),
+            ("redis.sentinels", !self.sentinels.is_empty()),
+            (
+                "redis.primary_name",
+                self.primary_name != Self::default().primary_name,
+            ),
+        ])
+    }
+
+    /// Those of them that belong to another way of naming it than the one that is used.
+    fn overridden_keys(&self) -> Vec<&'static str> {
+        let used: &[&str] = if !self.sentinels.is_empty() {
+            &["redis.sentinels", "redis.primary_name"]
+        } else if self.unix_socket.is_some() {
+            &["redis.unix_socket"]
+        } else {
+            &["redis.host", "redis.port"]
+        };
+        let mut keys = self.address_keys();
+        keys.retain(|key| !used.contains(key));
+        keys
+    }
+
+    fn login_keys(&self) -> Vec<&'static str> {
+        let is_given = |text: &Option<String>| text.as_ref().is_some_and(|it| !it.is_empty());
+        keys_where([
+            ("redis.user", is_given(&self.user)),
+            ("redis.password", is_given(&self.password)),
+        ])
+    }
+}
+
+fn keys_where(rows: impl IntoIterator<Item = (&'static str, bool)>) -> Vec<&'static str> {
+    let rows = rows.into_iter();
+    rows.filter_map(|(key, holds)| holds.then_some(key))
+        .collect()
+}
+
+/// The value is not shown, because it may be a password.
+fn refuse_first(keys: Vec<&'static str>, allowed: &str) -> Result<(), ConfigError> {
+    match keys.into_iter().next() {
+        Some(key) => Err(ConfigError::bad_value(key, "set", allowed)),
+        None => Ok(()),
     }
 }
 

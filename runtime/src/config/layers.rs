@@ -232,7 +232,13 @@ impl Layers {
         let checked = config
             .cluster_config()
             .and_then(|cluster| match config.redis.url {
-                None => config.check_start(&cluster, interface),
+                None => (config.check_in_cluster())
+                    .and_then(|()| config.check_start(&cluster, interface)),
+                #[cfg(feature = "redis")]
+                Some(_) => {
+                    (config.redis_options()?.iter()).try_for_each(|it| config.check_on_redis(it))
+                }
+                #[cfg(not(feature = "redis"))]
                 Some(_) => Ok(()),
             });
         self.conclude(checked)

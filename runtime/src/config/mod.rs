@@ -163,7 +163,7 @@ pub struct Config {
     /// Settings of the Redis protocol server. Default: disabled.
     pub resp: RespConfig,
     /// Settings for using a Redis backend instead of a cluster. With a Redis backend, the only
-    /// other settings that apply are the name and `limits`.
+    /// other settings that apply are the name, `cluster` and `limits`.
     pub redis: RedisConfig,
     /// Limits on the node's data and topics. Its fields `grace`, `client_grace`, `gossip_interval`,
     /// `home_requires`, `voters` and `cluster_size` are taken from the settings of the same names,

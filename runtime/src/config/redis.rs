@@ -15,8 +15,7 @@ use super::passwords::{hide_passwords, redact_pem_path, redact_url};
 pub struct RedisConfig {
     /// The URL, such as `redis://127.0.0.1:6379/0`, or `None` to form a cluster instead. The
     /// setting is called `backend`. The value [`DESCRIBED`] selects the server described by the
-    /// fields from `host` to `tls`. With any other URL, those fields are ignored, except as noted
-    /// for `user` and `password`.
+    /// other fields. Beside any other URL, `host`, `port`, `unix_socket` and `sentinels` are an error.
     pub url: Option<String>,
     /// The host. Default 127.0.0.1.
     pub host: Option<String>,
@@ -24,13 +23,15 @@ pub struct RedisConfig {
     pub port: Option<u16>,
     /// The path of a Unix socket, used instead of the host and port.
     pub unix_socket: Option<String>,
-    /// The database number. Default 0.
+    /// The database number. Default 0. Beside a URL, it must be that of the URL.
     pub database: Option<u16>,
-    /// The user name, without URL escaping. It also applies to a URL that contains no credentials.
+    /// The user name, without URL escaping. A URL may lack it, but must not have another. An empty one
+    /// is the same as none.
     pub user: Option<String>,
-    /// The password, without URL escaping. It also applies to a URL that contains no credentials.
+    /// The password, with the same rules as `user`.
     pub password: Option<String>,
-    /// Whether to use TLS, as with a `rediss://` URL. Default false.
+    /// Whether to use TLS, also with a `redis://` URL. Default false, with which a `rediss://` URL or
+    /// a certificate still turns it on.
     pub tls: bool,
     /// The prefix of all keys and topics in Redis. Default: empty.
     pub key_prefix: String,

@@ -27,9 +27,13 @@ pub fn check_config(subject: String, config: Result<Config, ConfigError>) -> Dia
 }
 
 fn check(config: &Config) -> Result<Vec<Finding>, NodeError> {
-    if config.redis.url.is_some() {
+    #[cfg(feature = "redis")]
+    if let Some(options) = config.redis_options()? {
+        config.check_on_redis(&options)?;
+        options.check()?;
         return Ok(Vec::new());
     }
+    config.check_in_cluster()?;
     let cluster = config.cluster_config()?;
     let is_exposed = !cluster.listen.ip().is_loopback() || !cluster.advertise.ip().is_loopback();
     let mut findings = port_conflicts(config);

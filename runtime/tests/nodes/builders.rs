@@ -91,8 +91,8 @@ fn builders_are_silent_if_nothing_is_lost() {
 #[cfg(feature = "redis")]
 #[test]
 fn the_redis_backend_names_the_settings_that_it_ignores() {
-    let stderr = stderr_of(|| with_key().data_dir("data").redis("redis://127.0.0.1"));
-    assert!(stderr.contains("no effect: keys, data_dir"), "{stderr}");
+    let stderr = stderr_of(|| with_key().cluster_size(3).redis("redis://127.0.0.1"));
+    assert!(stderr.contains("no effect: keys, cluster_size"), "{stderr}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Addresses as other clients write them: ignored options are reported, and passwords never are.
+//! Addresses as other clients write them: their options are refused, and no error shows a password.
 
 use headcount::Presence as _;
 use headcount::config::{Config, Layers};
@@ -105,53 +105,78 @@ async fn the_cli_does_not_repeat_a_password_from_its_arguments() {
     }
 }
 
-#[cfg(feature = "cli")]
-#[macro_harness::needs_redis]
 #[tokio::test]
-async fn each_ignored_option_is_logged_with_the_form_that_works() {
-    let server = Server::start().await;
-    let options = "db=3&ssl=true&protocol=2&pool_size=5&password=sesame&sesame=1#last";
-    let url = format!("redis://sesame@127.0.0.1:{}?{options}", server.port);
-    for args in [
-        &["node", "--no-console", "--backend", &url][..],
-        &["import", &url, "--dry-run"],
+async fn each_option_of_another_client_is_refused_with_the_form_that_works() {
+    let address = format!("127.0.0.1:{}", crate::ports::free_port());
+    let url = |rest: &str| builder().url(format!("redis://{address}{rest}"));
+    let sentinel = |rest: &str| builder().sentinel("game", [format!("{address}{rest}")]);
+    for (options, advice) in [
+        (url("?db=3"), "redis://host:port/NUMBER"),
+        (
+            url("?protocol=2&ssl=true"),
+            "number 2 is not supported; write rediss://",
+        ),
+        (url("?tls=false"), "redis://host:port for none"),
+        (url("?password=sesame"), ":password@"),
+        (url("?sesame=1"), "remove it"),
+        (url("?protocol=2&protocol=3"), "repeats"),
+        (url("#sesame"), "follow a `#`"),
+        (
+            builder().url(format!("rediss://{address}#insecure")),
+            "always verified",
+        ),
+        (
+            builder().url(format!("redis://sesame@{address}")),
+            "redis://:password@",
+        ),
+        (builder().url("unix:///nowhere?pass=a&sesame=b"), "%26"),
+        (
+            builder().url("unix:///nowhere?password=sesame"),
+            "pass=password",
+        ),
+        (sentinel("?ssl=true"), "rediss://"),
+        (sentinel("?password=sesame"), ":password@"),
+        (
+            builder().sentinel("game", [format!("redis://{address}/2")]),
+            "no databases",
+        ),
+        (
+            builder().sentinel("game", [format!("rediss://{address}?tls=false")]),
+            "for none",
+        ),
+        (
+            builder().sentinel("game", [format!("sesame@{address}")]),
+            "no password",
+        ),
     ] {
-        let log = Cli::start(args, &[]).logs("after `#`").await;
-        for advice in [
-            "redis://host:port/3",
-            "rediss://",
-            "`pool_size`",
-            ":password@",
-        ] {
-            assert!(log.contains(advice), "{advice}: {log}");
-        }
+        let error = options.connect().await.unwrap_err().to_string();
         assert!(
-            !log.contains("sesame") && !log.contains("protocol"),
-            "{log}"
+            error.contains(advice) && !error.contains("sesame"),
+            "{advice}: {error}"
         );
     }
 }
 
 #[cfg(feature = "cli")]
 #[tokio::test]
-async fn a_setting_that_the_url_overrides_is_logged() {
-    let url = format!("redis://127.0.0.1:{}", crate::ports::free_port());
-    let node = Cli::start(
-        &["node", "--backend", &url],
-        &[("HEADCOUNT_REDIS_TLS", "true")],
-    );
-    let log = node.logs("cannot be reached").await;
-    assert_eq!(log.matches("redis.tls").count(), 1, "{log}");
-}
-
-#[macro_harness::needs_redis]
-#[tokio::test]
-async fn an_ignored_option_does_not_move_a_program_to_another_database() {
-    let server = Server::start().await;
-    server.other(&["SET", "database", "0"]).await;
-    let url = format!("redis://127.0.0.1:{}?db=3&ssl=true", server.port);
-    let presence = builder().url(url).connect().await.unwrap();
-    assert_eq!(presence.get("database").await, Ok(Some("0".into())));
+async fn each_command_refuses_an_option_and_a_setting_that_it_would_drop() {
+    let url = format!("redis://:sesame@127.0.0.1:{}", crate::ports::free_port());
+    let with_option = format!("{url}?ssl=true");
+    for command in [
+        &["node", "--backend"][..],
+        &["import", "--dry-run"],
+        &["export"],
+    ] {
+        let run = |url, variables| Cli::start(&[command, &[url]].concat(), variables);
+        for log in [
+            run(&with_option, &[]).logs("write rediss://").await,
+            run(&url, &[("HEADCOUNT_REDIS_DATABASE", "1")])
+                .logs("`redis.database`")
+                .await,
+        ] {
+            assert!(log.contains("error") && !log.contains("sesame"), "{log}");
+        }
+    }
 }
 
 #[tokio::test]

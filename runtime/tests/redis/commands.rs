@@ -83,7 +83,7 @@ async fn other_clients_see_plain_keys_and_a_prefix_isolates_deployments() {
 async fn connects_by_unix_socket_database_number_and_supplied_clients() {
     let server = Server::start().await;
     // Redis opens its port before its socket, but replies only once it has both.
-    server.presence("first").await.get("k").await.unwrap();
+    server.other(&["PING"]).await;
     let by_socket = builder()
         .unix_socket(server.socket())
         .database(3)
@@ -103,8 +103,8 @@ async fn connects_by_unix_socket_database_number_and_supplied_clients() {
     assert_eq!(supplied.publish("t", "m").await, Ok(1));
     assert!(next(&mut subscription).await.is_some());
     assert_eq!(
-        server.presence("a").await.get("k").await,
-        Ok(None),
+        server.other(&["GET", "k"]).await,
+        redis::Value::Nil,
         "another database"
     );
 }

@@ -258,10 +258,9 @@ fn start_rejecting_server(error_reply: &'static str) -> u16 {
                 let mut bytes = [0; 16 * 1024];
                 while let Ok(1..) = stream.read(&mut bytes) {
                     let received = String::from_utf8_lossy(&bytes).to_lowercase();
-                    let reply = if received.contains("eval") || received.contains("get") {
-                        format!("-{error_reply}\r\n")
-                    } else {
-                        "+OK\r\n".repeat(received.matches("client\r\n").count().max(1))
+                    let reply = match received.matches("client\r\n").count() {
+                        0 => format!("-{error_reply}\r\n"),
+                        setup_commands => "+OK\r\n".repeat(setup_commands),
                     };
                     stream.write_all(reply.as_bytes()).unwrap();
                     bytes.fill(0);
@@ -451,8 +450,7 @@ async fn a_demoted_primary_is_left_for_the_new_one_at_the_same_address() {
         subscribe: client.clone(),
         data: client,
     };
-    let a = old
-        .options()
+    let a = builder()
         .name("a")
         .clients(clients)
         .connect()
@@ -669,7 +667,7 @@ async fn idle_connections_that_are_closed_are_reopened_before_use() {
         subscribe: redis::Client::open(("127.0.0.1", server.port)).unwrap(),
         data: client(&data),
     };
-    let redis = server.options().clients(clients).connect().await.unwrap();
+    let redis = builder().clients(clients).connect().await.unwrap();
     let mut received = redis.subscribe("t").await.unwrap();
     for n in 1..=5 {
         for proxy in [&data, &publish] {
@@ -846,26 +844,14 @@ async fn settings_select_the_redis_to_connect_to() {
     presence.set("k", "v").await.unwrap();
     assert!(server.info("keyspace").await.contains("db3:"));
 
-    let other = Server::start().await;
-    let address = format!("redis://127.0.0.1:{}/0", other.port);
+    let address = format!("redis://127.0.0.1:{}/0", server.port);
     let layers = Layers::new().text("h.toml", &settings).unwrap();
     let config = layers
         .environment([("HEADCOUNT_BACKEND".into(), address.into())])
         .unwrap()
         .finish()
         .unwrap();
-    let presence = with_long_timers(config.redis_options().unwrap().unwrap())
-        .connect()
-        .await
-        .unwrap();
-    presence.set("k", "v").await.unwrap();
-    assert_eq!(
-        other.other(&["GET", "mine:k"]).await,
-        redis::Value::BulkString(b"v".to_vec()),
-        "a later address counts"
-    );
-    assert_eq!(
-        config.idle_of_redis(),
-        ["redis.unix_socket", "redis.database"]
-    );
+    let error = config.redis_options().unwrap_err().to_string();
+    assert!(error.contains("`redis.unix_socket`"), "{error}");
+    assert_eq!(config.idle_of_redis(), ["redis.unix_socket"]);
 }

@@ -23,6 +23,7 @@ use super::scripts::{PreparedScript, ScriptCall, Scripts, Sender};
 use crate::call_order::{self, CallOrder};
 use crate::clock::RedisClock;
 use crate::connections::command_connection::{LinkConnection, RedisLink, Timeouts};
+use crate::installation::Installation;
 use crate::linger::Lingering;
 use crate::ownership::lease::RedisLeaseState;
 use crate::ownership::owned_cache::{OwnedCache, session_suffix};
@@ -123,6 +124,8 @@ pub(super) struct Backend {
     pub(super) closed: AtomicBool,
     /// Cancelled when `closed` is set.
     pub(super) stopped: CancellationToken,
+    /// The installation for which this node has stopped, because that one was there first.
+    pub(super) displaced_by: watch::Sender<Option<Installation>>,
     pub(super) next_handle_id: AtomicU64,
     /// A number is released once Redis has none of its session's entries.
     pub(super) sessions: Mutex<SessionNumbers>,

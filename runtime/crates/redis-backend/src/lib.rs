@@ -21,6 +21,7 @@ mod connections;
 mod error;
 mod export;
 mod import;
+mod installation;
 mod linger;
 mod options;
 mod ownership;

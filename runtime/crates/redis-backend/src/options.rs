@@ -5,21 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use headcount_presence::{Error, Limits};
-use redis::{Client, ConnectionAddr, ConnectionInfo};
+use redis::Client;
 
 use super::error::{BACKEND, RedisFault, backend_error, is_explained};
 use super::presence::RedisPresence;
 use crate::connections::command_connection::Timeouts;
 use crate::connections::connect::Dialer;
-use crate::connections::sentinel::Sentinels;
-use crate::connections::tls::TlsFiles;
-use crate::connections::url::{QUOTES, RedisUrl, is_host, warn};
+use crate::connections::endpoint::Endpoint;
 use headcount_cluster::NodeId;
-
-/// The header line of a PEM certificate.
-const PEM_HEADER: &[u8] = b"-----BEGIN CERTIFICATE-----";
-
-const SENTINEL_PORT: u16 = 26379;
 
 /// Caller-supplied Redis clients, one for each role. Each client opens its own connections.
 #[derive(Debug, Clone)]
@@ -45,21 +38,15 @@ pub(super) struct Dialers {
 #[derive(Clone)]
 #[must_use]
 pub struct RedisBuilder {
-    url: String,
-    host: Option<String>,
-    port: Option<u16>,
-    unix_socket: Option<PathBuf>,
-    user: Option<String>,
-    password: Option<String>,
-    database: Option<i64>,
-    tls: bool,
-    tls_files: TlsFiles,
-    /// The primary's name, and the Sentinels' addresses.
-    sentinel: Option<(String, Vec<String>)>,
+    endpoint: Endpoint,
+    /// Whether it was made from a node's settings.
+    is_from_settings: bool,
     clients: Option<RedisClients>,
     pub(super) key_prefix: Vec<u8>,
     pub(super) key: String,
     pub(super) name: Option<String>,
+    /// The cluster name of its node.
+    pub(super) cluster: Option<String>,
     pub(super) lease: Duration,
     pub(super) timeouts: Timeouts,
     pub(super) limits: Option<Limits>,
@@ -68,20 +55,13 @@ pub struct RedisBuilder {
 impl Default for RedisBuilder {
     fn default() -> Self {
         Self {
-            url: "redis://127.0.0.1:6379/0".into(),
-            host: None,
-            port: None,
-            unix_socket: None,
-            user: None,
-            password: None,
-            database: None,
-            tls: false,
-            tls_files: TlsFiles::default(),
-            sentinel: None,
+            endpoint: Endpoint::default(),
+            is_from_settings: false,
             clients: None,
             key_prefix: Vec::new(),
             key: "socket.io".into(),
             name: None,
+            cluster: None,
             lease: Duration::from_secs(10),
             timeouts: Timeouts {
                 connect: Duration::from_secs(5),
@@ -111,62 +91,64 @@ impl RedisBuilder {
     /// Sets the Redis URL: `redis://user:password@host:port/database`, `rediss://` for TLS, or
     /// `unix:///path?db=0`. `valkey://` and `valkeys://` mean the same.
     /// The default is `redis://127.0.0.1:6379/0`. The other methods override
-    /// the corresponding parts of the URL. Other clients' options, such as `?ssl=true`, or `?db=3`
-    /// after a host, are ignored with a warning.
+    /// the corresponding parts of the URL. [`connect`](Self::connect) refuses other clients'
+    /// options, such as `?ssl=true`, or `?db=3` after a host.
     pub fn url(mut self, url: impl Into<String>) -> Self {
-        self.url = url.into();
+        self.endpoint.url = Some(url.into());
         self
     }
 
     /// Sets the host and port.
     pub fn host(mut self, host: impl Into<String>, port: u16) -> Self {
-        (self.host, self.port, self.unix_socket) = (Some(host.into()), Some(port), None);
+        self.endpoint.host = Some(host.into());
+        self.endpoint.port = Some(port);
+        self.endpoint.unix_socket = None;
         self
     }
 
     /// Overrides the host and the port, where given.
     #[doc(hidden)]
     pub fn host_or_port(mut self, host: Option<&str>, port: Option<u16>) -> Self {
-        self.host = host.map(str::to_owned).or(self.host);
-        self.port = port.or(self.port);
+        self.endpoint.host = host.map(str::to_owned).or(self.endpoint.host);
+        self.endpoint.port = port.or(self.endpoint.port);
         self
     }
 
     /// Sets the path of a Unix socket to connect to.
     pub fn unix_socket(mut self, path: impl Into<PathBuf>) -> Self {
-        self.unix_socket = Some(path.into());
+        self.endpoint.unix_socket = Some(path.into());
         self
     }
 
-    /// Sets the ACL user name.
+    /// Sets the ACL user name, which needs a password. An empty one is the same as none.
     pub fn user(mut self, user: impl Into<String>) -> Self {
-        self.user = Some(user.into());
+        self.endpoint.user = Some(user.into());
         self
     }
 
-    /// Sets the password.
+    /// Sets the password. An empty one is the same as none.
     pub fn password(mut self, password: impl Into<String>) -> Self {
-        self.password = Some(password.into());
+        self.endpoint.password = Some(password.into());
         self
     }
 
-    /// Sets the database number. Topics are shared by all databases; only a
-    /// [`key_prefix`](Self::key_prefix) separates them.
+    /// Sets the database number. Topics are shared by all databases, so nodes in different databases
+    /// need different [`key_prefix`](Self::key_prefix)es.
     pub fn database(mut self, number: i64) -> Self {
-        self.database = Some(number);
+        self.endpoint.database = Some(number);
         self
     }
 
     /// Sets whether to use TLS, as `rediss://` does. Certificates are verified against the system's
-    /// root certificates.
+    /// root certificates. `false` is an error beside `rediss://` or a certificate.
     pub fn tls(mut self, tls: bool) -> Self {
-        self.tls = tls;
+        self.endpoint.tls = Some(tls);
         self
     }
 
     /// Trusts these PEM root certificates in addition to the system's. Implies TLS.
     pub fn root_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        (self.tls, self.tls_files.roots) = (true, Some(pem.into()));
+        self.endpoint.tls_files.roots = Some(pem.into());
         self
     }
 
@@ -177,7 +159,7 @@ impl RedisBuilder {
         chain: impl Into<Vec<u8>>,
         key: impl Into<Vec<u8>>,
     ) -> Self {
-        (self.tls, self.tls_files.identity) = (true, Some((chain.into(), key.into())));
+        self.endpoint.tls_files.identity = Some((chain.into(), key.into()));
         self
     }
 
@@ -192,11 +174,12 @@ impl RedisBuilder {
         sentinels: impl IntoIterator<Item = impl Into<String>>,
     ) -> Self {
         let sentinels = sentinels.into_iter().map(Into::into).collect();
-        self.sentinel = Some((primary_name.into(), sentinels));
+        self.endpoint.sentinel = Some((primary_name.into(), sentinels));
         self
     }
 
-    /// Uses the caller's clients instead of the address, credential, database and TLS settings.
+    /// Uses the caller's clients. The address, credential, database and TLS settings must then be
+    /// left unset.
     pub fn clients(mut self, clients: RedisClients) -> Self {
         self.clients = Some(clients);
         self
@@ -267,7 +250,9 @@ impl RedisBuilder {
     ///
     /// # Errors
     /// [`Error::Backend`] if Redis is unreachable, the password is wrong, a live process has the
-    /// same name, or the address is invalid.
+    /// same name, the address is invalid, or a setting cannot take effect. It is also an error if a
+    /// node in another database has the same [`key_prefix`](Self::key_prefix). If two such nodes find
+    /// each other only after an outage of Redis, the one that has connected later stops.
     pub async fn connect(self) -> Result<RedisPresence, Error> {
         if let Some(simulator) = headcount_presence::simulation::current() {
             let message = "a simulation cannot connect to Redis, because no fault would reach it. Start \
@@ -282,169 +267,57 @@ impl RedisBuilder {
         RedisPresence::connect(self, dialers).await
     }
 
+    /// Checks the settings without connecting.
+    #[doc(hidden)] // for `doctor`
+    pub fn check(&self) -> Result<(), Error> {
+        self.dialers().map(drop)
+    }
+
+    /// The name of the database, user or password setting, if the URL has another value for it.
+    #[doc(hidden)] // for a node's settings, among which none overrides another
+    pub fn contradiction(&self) -> Option<&'static str> {
+        self.endpoint.contradiction()
+    }
+
+    /// Records that it was made from a node's settings.
+    #[doc(hidden)]
+    pub fn mark_as_from_settings(mut self) -> Self {
+        self.is_from_settings = true;
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn is_from_settings(&self) -> bool {
+        self.is_from_settings
+    }
+
+    #[doc(hidden)]
+    pub fn has_url(&self, url: &str) -> bool {
+        self.endpoint.url.as_deref() == Some(url)
+    }
+
     /// Creates the dialers from the caller's clients, or else from the other settings.
     pub(super) fn dialers(&self) -> Result<Dialers, Error> {
-        if let Some(RedisClients {
-            publish,
-            subscribe,
-            data,
-        }) = &self.clients
-        {
-            let [publish, subscribe, data] = [publish, subscribe, data]
-                .map(|client| Dialer::from_client(client, self.timeouts.connect));
+        let Some(clients) = &self.clients else {
+            let data = self.endpoint.dialer(self.timeouts.connect)?;
             return Ok(Dialers {
-                publish: Some(publish),
-                subscribe,
+                publish: None,
+                subscribe: data.clone(),
                 data,
             });
-        }
-        let roots = self.tls_files.roots.as_deref();
-        if roots.is_some_and(|pem| {
-            !pem.windows(PEM_HEADER.len())
-                .any(|window| window == PEM_HEADER)
-        }) {
+        };
+        if self.endpoint != Endpoint::default() {
             return Err(backend_error(
-                "its root certificates contain no certificate in PEM format (-----BEGIN \
-                 CERTIFICATE-----)",
+                "the address, login, database and TLS settings cannot be combined with `clients`; \
+                 remove them, and configure the clients instead",
             ));
         }
-        if self.host.as_deref().is_some_and(|host| !is_host(host)) {
-            return Err(backend_error(
-                "its `host` is not a valid host name or IP address; omit the port, user and \
-                 password, which have their own settings",
-            ));
-        }
-        let url = RedisUrl::parse(&self.url).map_err(|error| {
-            backend_error(format!(
-                "its address cannot be used: {error}; the format is \
-                 redis://user:password@host:port/database, and in a password `#` is %23, `/` %2F, \
-                 `?` %3F, `@` %40 and `%` %25; or set the password separately (`password`)"
-            ))
-        })?;
-        let info = self.connection_info(url.info.clone());
-        url.warn_of_ignored_options("the Redis URL", &info);
-        if self.tls && matches!(info.addr(), ConnectionAddr::Unix(_)) {
-            warn("the TLS settings are ignored, because Redis has no TLS on a Unix socket");
-        }
-        let sentinels = self.sentinels(info.addr())?;
-        let mut data = self.dialer(info)?;
-        if let Some(sentinels) = sentinels {
-            data = data.with_sentinels(sentinels);
-        }
+        let dialer = |client| Dialer::from_client(client, self.timeouts.connect);
         Ok(Dialers {
-            publish: None,
-            subscribe: data.clone(),
-            data,
+            publish: Some(dialer(&clients.publish)),
+            subscribe: dialer(&clients.subscribe),
+            data: dialer(&clients.data),
         })
-    }
-
-    fn dialer(&self, info: ConnectionInfo) -> Result<Dialer, Error> {
-        Dialer::from_info(info, &self.tls_files, self.timeouts.connect)
-            .map_err(|error| backend_error(format!("its TLS settings cannot be used: {error}")))
-    }
-
-    fn sentinels(&self, primary: &ConnectionAddr) -> Result<Option<Sentinels>, Error> {
-        let Some((name, addresses)) = &self.sentinel else {
-            return Ok(None);
-        };
-        let has_tls = match primary {
-            ConnectionAddr::Tcp(..) if !addresses.is_empty() => false,
-            ConnectionAddr::TcpTls { .. } if !addresses.is_empty() => true,
-            _ => {
-                return Err(backend_error(
-                    "Sentinel needs at least one address, and no Unix socket",
-                ));
-            }
-        };
-        let dialers = addresses.iter().zip(1..).map(|(address, number)| {
-            // The address is not shown, because it may contain a password.
-            let url = RedisUrl::parse(&sentinel_url(address.trim())).map_err(|error| {
-                backend_error(format!(
-                    "the address of Sentinel number {number} cannot be used: {error}; the format is \
-                     host:port, or redis://user:password@host:port"
-                ))
-            })?;
-            let mut info = url.info.clone();
-            if let ConnectionAddr::Tcp(host, port) = url.info.addr()
-                && has_tls
-                && !url.declines_tls()
-            {
-                info = info.set_addr(ConnectionAddr::TcpTls {
-                    host: host.clone(),
-                    port: *port,
-                    insecure: false,
-                    tls_params: None,
-                });
-            }
-            url.warn_of_ignored_options(&format!("the URL of Sentinel number {number}"), &info);
-            self.dialer(info)
-        });
-        let dialers = dialers.collect::<Result<_, _>>()?;
-        Ok(Some(Sentinels::new(
-            name.clone(),
-            dialers,
-            self.timeouts.connect,
-        )))
-    }
-
-    /// Applies the explicit settings to those from the URL.
-    fn connection_info(&self, info: ConnectionInfo) -> ConnectionInfo {
-        let mut settings = info.redis_settings().clone();
-        if let Some(user) = &self.user {
-            settings = settings.set_username(user);
-        }
-        if let Some(password) = &self.password {
-            settings = settings.set_password(password);
-        }
-        if let Some(database) = self.database {
-            settings = settings.set_db(database);
-        }
-        let address = self.address(info.addr().clone());
-        info.set_redis_settings(settings).set_addr(address)
-    }
-
-    /// Applies the explicit settings to the address from the URL.
-    fn address(&self, from_url: ConnectionAddr) -> ConnectionAddr {
-        if let Some(path) = &self.unix_socket {
-            return ConnectionAddr::Unix(path.clone());
-        }
-        let (tls, insecure, host, port) = match from_url {
-            ConnectionAddr::Tcp(host, port) => (self.tls, false, host, port),
-            ConnectionAddr::TcpTls {
-                host,
-                port,
-                insecure,
-                ..
-            } => (true, insecure, host, port),
-            // Keep a socket path unless a host or port overrides it.
-            other if self.host.is_none() && self.port.is_none() => return other,
-            _ => (self.tls, false, "127.0.0.1".to_owned(), 6379),
-        };
-        let (host, port) = (self.host.clone().unwrap_or(host), self.port.unwrap_or(port));
-        if tls {
-            ConnectionAddr::TcpTls {
-                host,
-                port,
-                insecure,
-                tls_params: None,
-            }
-        } else {
-            ConnectionAddr::Tcp(host, port)
-        }
-    }
-}
-
-/// Completes a Sentinel's address that has no scheme.
-fn sentinel_url(address: &str) -> String {
-    if address.contains("://") || address.starts_with(QUOTES) {
-        return address.to_owned();
-    }
-    let (server, options) = address.split_at(address.find('?').unwrap_or(address.len()));
-    let has_port = (server.rsplit_once(':')).is_some_and(|it| it.1.parse::<u16>().is_ok());
-    if has_port {
-        format!("redis://{address}")
-    } else {
-        format!("redis://{server}:{SENTINEL_PORT}{options}")
     }
 }
 

@@ -32,6 +32,7 @@ use crate::call_order::{self, CallOrder};
 use crate::clock::RedisClock;
 use crate::connections::command_connection::RedisLink;
 use crate::connections::server_checks::check_server;
+use crate::installation::{self, Installation};
 use crate::linger::Lingering;
 use crate::ownership::lease::{self, LeaseManager, RedisLeaseState};
 use crate::ownership::members::{self, RedisMember};
@@ -124,6 +125,10 @@ impl RedisPresence {
         };
         let link = connect_link(dialers.data.clone(), publish_link.clone()).await?;
         check_server(&link, &description, &dialers.data, &options.key_prefix).await?;
+        let installation = Installation {
+            database: dialers.data.database(),
+            cluster: options.cluster,
+        };
         let (lease_requests, requests) = mpsc::unbounded_channel();
         let no_lease = RedisLeaseState::Lost {
             reason: "the node has not acquired one yet".into(),
@@ -166,6 +171,7 @@ impl RedisPresence {
             lease_requests,
             closed: AtomicBool::new(false),
             stopped: CancellationToken::new(),
+            displaced_by: watch::Sender::default(),
             next_handle_id: AtomicU64::new(1),
             sessions: Mutex::new(SessionNumbers::new(1..=u32::MAX - 1)),
             lease_task: Mutex::new(None),
@@ -174,10 +180,12 @@ impl RedisPresence {
             prefix: options.key_prefix,
             limits,
         });
+        installation::claim_channels(&backend, &installation).await?;
         let lease_manager = LeaseManager::start(&backend, options.lease).await?;
         *backend.lease_task.lock() = Some(AbortOnDropHandle::new(executor::spawn(
             lease_manager.run(Arc::downgrade(&backend), requests),
         )));
+        installation::check_not_displaced(&backend, &installation)?;
         Ok(Self {
             scope: RedisScope::new(&backend, EntryOwner::Shared),
             ack: Ack::Local,

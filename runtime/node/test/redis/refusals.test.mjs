@@ -1,5 +1,6 @@
 // The settings of the Redis backend, and the calls that need a cluster.
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
 
 import { Node } from "headcount";
@@ -8,6 +9,8 @@ import { createAdapter } from "headcount/socket.io";
 
 import { startNode } from "../harness/nodes.mjs";
 import { freePorts } from "../harness/ports.mjs";
+import { until } from "../harness/processes.mjs";
+import { startProxy } from "../harness/proxy.mjs";
 import { askRedis, skip, startRedis } from "../harness/redis.mjs";
 import { PATIENT_REDIS } from "../harness/redis-backend.mjs";
 
@@ -85,6 +88,34 @@ describe("a node on Redis", { skip }, () => {
     assert.equal(await askRedis(redis.port, "GET", "game:motd"), "hello");
     const refused = Node.start({ backend: "redis", redis: { ...options, password: "wrong" } });
     await assert.rejects(refused, { code: "NOSTART", message: /rejected the user or password/ });
+  });
+
+  test("refuses an option that it would drop, and a second installation", async () => {
+    for (const [options, code, message] of [
+      [{ backend, redis: { database: 1 } }, "BADOPTION", /`redis.database`/],
+      [{ backend, redis: { unixSocket: "socket" } }, "BADOPTION", /`redis.unixSocket`/],
+      [{ backend, dataDir: "data" }, "BADOPTION", /`dataDir`/],
+      [{ backend: `${backend}?ssl=true` }, "NOSTART", /rediss:/],
+      [{ backend: `${backend}/1`, redis: PATIENT_REDIS }, "NOSTART", /another installation.*`keyPrefix`/],
+      [{ backend, cluster: "staging", redis: PATIENT_REDIS }, "NOSTART", /another installation/],
+    ])
+      await assert.rejects(Node.start(options), { code, message });
+    const presence = new HeadcountPresence({ backend: "cluster", redis: { password: "secret" } });
+    await assert.rejects(presence.node, { code: "BADOPTION", message: /`redis.password`/ });
+  });
+
+  test("ends if it has started while an earlier installation was cut off", async (context) => {
+    const [proxy, options] = [await startProxy(redis.port), { redis: { ...PATIENT_REDIS, keyPrefix: "shared:" } }];
+    const production = await Node.start({ ...options, backend: `redis://127.0.0.1:${proxy.port}` });
+    context.after(() => production.kill());
+    proxy.setDown(true);
+    await until(async () => (await askRedis(redis.port, "PUBSUB", "CHANNELS", "shared:*")).length === 0);
+    const staging = await Node.start({ ...options, backend: `${backend}/1` });
+    const ended = once(staging, "end");
+    proxy.setDown(false);
+    await ended;
+    await assert.rejects(async () => staging.presence.get("motd"), { code: "CLOSED" });
+    assert.equal(await production.presence.incr("logins"), 1);
   });
 
   test("explains a wrong server or option at the start", async (context) => {

@@ -125,7 +125,10 @@ test("servers that come and go cause no loss for another application's packets",
 });
 
 test("the other options of socket.io-redis are refused with their replacement", () => {
-  const { source, settings } = parseArguments({ key: "shop", listen: "127.0.0.1:0" }, { requestsTimeout: 0, db: undefined });
+  const { source, settings } = parseArguments(
+    { key: "shop", listen: "127.0.0.1:0" },
+    { requestsTimeout: 0, db: undefined },
+  );
   assert.deepEqual([source, settings.application, settings.requestsTimeout], [{ listen: "127.0.0.1:0" }, "shop", 5000]);
   for (const [first, second, message] of [
     [{ host: "redis" }, {}, /`host`.*`seeds`/],

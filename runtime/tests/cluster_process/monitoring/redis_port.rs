@@ -156,8 +156,9 @@ fn routine_probes_get_their_error_without_a_warning() {
 }
 
 #[test]
-fn setting_the_backend_password_logs_a_hint_about_resp_password() {
-    let (node, _) = spawn(&[("HEADCOUNT_REDIS_PASSWORD", "secret")]);
+fn setting_the_backend_password_stops_the_start_with_a_hint_about_resp_password() {
+    let (mut node, _) = spawn(&[("HEADCOUNT_REDIS_PASSWORD", "secret")]);
+    assert!(!node.exit().success());
     node.logs("`resp.password`");
     assert_eq!(
         node.log_lines("redis.password"),

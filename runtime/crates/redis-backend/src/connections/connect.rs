@@ -153,9 +153,6 @@ impl Dialer {
         timeout: Duration,
     ) -> Result<Self, String> {
         let mode = match info.addr() {
-            ConnectionAddr::TcpTls { insecure: true, .. } => {
-                return Err("certificates are always verified; remove `#insecure`".to_owned());
-            }
             ConnectionAddr::TcpTls { .. } => DialMode::Tls(tls.connector()?),
             _ => DialMode::Plain,
         };

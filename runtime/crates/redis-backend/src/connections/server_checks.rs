@@ -22,7 +22,7 @@ pub(crate) async fn check_server(
 ) -> Result<(), Error> {
     if dialer.database() != 0 && prefix.is_empty() {
         tracing::warn!(
-            "{description} shares its topics between all databases, so clients of other databases \
+            "{description} shares its topics between all databases, so other programs in any database \
              receive what this node publishes in database {}; set `key_prefix` to separate them",
             dialer.database()
         );

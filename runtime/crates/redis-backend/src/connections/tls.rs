@@ -19,7 +19,7 @@ use crate::error::{explained, io_cause};
 const SUPPORTED_KEYS: &str = "RSA with 2048 bits or more, ECDSA with P-256 or P-384, or Ed25519";
 
 /// Certificates and keys for TLS, in PEM format.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(crate) struct TlsFiles {
     /// Trusted in addition to the system's roots.
     pub(crate) roots: Option<Vec<u8>>,
@@ -51,7 +51,16 @@ impl TlsFiles {
         let mut store = RootCertStore::empty();
         // System certificates that cannot be parsed are skipped, and so not trusted.
         store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        let roots = self.roots.as_deref().unwrap_or_default();
+        let Some(roots) = &self.roots else {
+            return Ok(store);
+        };
+        if CertificateDer::pem_slice_iter(roots).next().is_none() {
+            return Err(
+                "`root_certificates` contains no certificate in PEM format (-----BEGIN \
+                        CERTIFICATE-----)"
+                    .to_owned(),
+            );
+        }
         for certificate in CertificateDer::pem_slice_iter(roots) {
             let certificate = certificate.map_err(|error| invalid(&error))?;
             store.add(certificate).map_err(|error| invalid(&error))?;

@@ -17,6 +17,7 @@ use headcount_cluster::platform::sync_stream::SyncStream;
 use parking_lot::Mutex;
 use redis::Value;
 use tokio::sync::broadcast;
+use tokio_util::sync::CancellationToken;
 
 use crate::backend::Backend;
 use crate::connections::reply;
@@ -49,7 +50,7 @@ pub struct RedisMemberEvent {
 }
 
 /// The current members and a stream of their changes. The stream ends when the last handle to this
-/// node is dropped.
+/// node is dropped, or when the node stops because another installation was on its Redis first.
 ///
 /// A reader that falls more than 1,024 events behind misses the oldest. This does not affect
 /// [`current`](Self::current).
@@ -59,7 +60,7 @@ pub struct RedisMembers {
 }
 
 impl RedisMembers {
-    /// Returns the next change, or `None` once the node has been dropped. Cancel safe: no event is
+    /// Returns the next change, or `None` once the stream has ended. Cancel safe: no event is
     /// lost.
     pub async fn recv(&mut self) -> Option<RedisMemberEvent> {
         self.next().await
@@ -104,6 +105,7 @@ impl fmt::Debug for RedisMembers {
 pub(crate) struct MemberList {
     subscribe: Arc<Mutex<Vec<(RedisMember, MemberState)>>>,
     events: broadcast::Sender<RedisMemberEvent>,
+    closed: CancellationToken,
 }
 
 impl MemberList {
@@ -111,7 +113,13 @@ impl MemberList {
         Arc::new(Self {
             subscribe: Arc::default(),
             events: broadcast::Sender::new(EVENT_CAPACITY),
+            closed: CancellationToken::new(),
         })
+    }
+
+    /// Ends the streams.
+    pub(crate) fn close(&self) {
+        self.closed.cancel();
     }
 
     /// Replaces the member list and publishes the changes.
@@ -138,7 +146,7 @@ impl MemberList {
         });
         RedisMembers {
             members: Arc::clone(&self.subscribe),
-            events: SyncStream::new(events),
+            events: SyncStream::new(events.take_until(self.closed.clone().cancelled_owned())),
         }
     }
 }

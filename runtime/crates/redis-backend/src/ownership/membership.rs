@@ -8,11 +8,14 @@ use headcount_cluster::platform::executor;
 use headcount_cluster::{MemberState, NodeId};
 use headcount_presence::{Error, Limits};
 use headcount_rpc::Dispatcher;
+use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::members::{self, MemberList, RedisMember, RedisMembers};
 use crate::backend::Backend;
+use crate::error::backend_error;
+use crate::installation::Installation;
 use crate::options::RedisBuilder;
 use crate::presence::{RedisPresence, default_limits};
 use crate::topics::transport::RedisTransport;
@@ -27,7 +30,7 @@ pub struct Membership {
     pub dispatcher: Arc<Dispatcher>,
     members: Arc<MemberList>,
     transport: Arc<RedisTransport>,
-    _tasks: [AbortOnDropHandle<()>; 2],
+    _tasks: [AbortOnDropHandle<()>; 3],
 }
 
 #[allow(missing_docs)]
@@ -35,6 +38,7 @@ impl Membership {
     /// The limits apply unless the options have their own.
     pub async fn start(
         me: NodeId,
+        cluster: &str,
         mut options: RedisBuilder,
         mut limits: Limits,
     ) -> Result<Self, Error> {
@@ -42,6 +46,13 @@ impl Membership {
             limits.max_blocked_pops = default_limits().max_blocked_pops;
         }
         options.limits.get_or_insert(limits);
+        if options.name.as_ref().is_some_and(|it| it != me.whole()) {
+            return Err(backend_error(
+                "a node has the name of its own builder; pass the name to `Node::builder`, and \
+                 remove `RedisBuilder::name`",
+            ));
+        }
+        options.cluster = Some(cluster.to_owned());
         let options = options.name(me.whole());
         let (poll_interval, rooms_prefix) = (options.lease / 3, options.key.clone());
         // Boxed to keep this method's future small.
@@ -63,6 +74,11 @@ impl Membership {
             Arc::downgrade(&transport),
             member_list.subscribe(),
         )));
+        let closing = AbortOnDropHandle::new(executor::spawn(close_when_displaced(
+            backend.displaced_by.subscribe(),
+            Arc::clone(&dispatcher),
+            Arc::clone(&member_list),
+        )));
         Ok(Self {
             me,
             rooms_prefix,
@@ -70,7 +86,7 @@ impl Membership {
             dispatcher,
             members: member_list,
             transport,
-            _tasks: [polling, following],
+            _tasks: [polling, following, closing],
         })
     }
 
@@ -144,6 +160,17 @@ impl Membership {
 impl Drop for Membership {
     fn drop(&mut self) {
         self.stop();
+    }
+}
+
+async fn close_when_displaced(
+    mut displaced_by: watch::Receiver<Option<Installation>>,
+    dispatcher: Arc<Dispatcher>,
+    member_list: Arc<MemberList>,
+) {
+    if displaced_by.wait_for(Option::is_some).await.is_ok() {
+        dispatcher.close();
+        member_list.close();
     }
 }
 

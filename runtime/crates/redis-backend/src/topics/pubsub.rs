@@ -24,8 +24,8 @@ use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::platform::executor::{self, timeout};
 use headcount_presence::pubsub::SubscriptionKind;
 use headcount_presence::types::reserved_keys::{
-    DIRECT_PREFIX, FAILOVER_TOPIC, KICKS_TOPIC, MARKS_TOPIC_PREFIX, PRESENCE_PATTERN_PREFIX,
-    PRESENCE_TOPIC_PREFIX, PROBE_TOPIC_PREFIX,
+    ANNOUNCEMENTS_TOPIC, DIRECT_PREFIX, FAILOVER_TOPIC, KICKS_TOPIC, MARKS_TOPIC_PREFIX,
+    PRESENCE_PATTERN_PREFIX, PRESENCE_TOPIC_PREFIX, PROBE_TOPIC_PREFIX,
 };
 use headcount_presence::{Error, Event, Limits, Subscribers};
 use parking_lot::Mutex;
@@ -63,9 +63,13 @@ struct DirectListener {
     on_message: Box<dyn Fn(Option<Bytes>) + Send + Sync>,
 }
 
+/// Called with each announcement of a node, or with `None` for a gap. It must return quickly.
+type AnnouncementListener = Box<dyn Fn(Option<&[u8]>) + Send + Sync>;
+
 /// A command for the connection task.
 enum PubSubCommand {
     Listen(DirectListener),
+    ListenToAnnouncements(AnnouncementListener),
     Subscribe(TopicKey, ConfirmSender),
     Unsubscribe(TopicKey),
     Flush(oneshot::Sender<()>),
@@ -125,6 +129,7 @@ impl RedisPubSub {
             subscribers: Arc::downgrade(&subscribers),
             table: SubscriptionTable::default(),
             direct: None,
+            announcements: None,
         };
         Self {
             subscribers,
@@ -144,6 +149,17 @@ impl RedisPubSub {
     /// Calls `hook` after each of the application's messages, before any later notification is delivered.
     pub(crate) fn call_after_messages(&self, hook: impl Fn() + Send + Sync + 'static) {
         self.shared.after_message.get_or_init(|| Box::new(hook));
+    }
+
+    /// Sets the listener of [`ANNOUNCEMENTS_TOPIC`], without subscribing to it.
+    pub(crate) fn call_on_announcements(
+        &self,
+        listener: impl Fn(Option<&[u8]>) + Send + Sync + 'static,
+    ) {
+        // If the task is gone, the backend has stopped.
+        let _ = self
+            .commands
+            .send(PubSubCommand::ListenToAnnouncements(Box::new(listener)));
     }
 
     /// Ends all subscriptions and the connection.
@@ -166,6 +182,13 @@ impl RedisPubSub {
             confirm,
         ));
         confirmed
+    }
+
+    /// Unsubscribes from an internal topic.
+    pub(crate) fn unsubscribe(&self, topic: &[u8]) {
+        let name = (SubscriptionKind::Topic, Bytes::copy_from_slice(topic));
+        // If the task is gone, there is nothing to unsubscribe from.
+        let _ = self.commands.send(PubSubCommand::Unsubscribe(name));
     }
 
     /// Waits until the subscribers have the messages that Redis has published so far. This takes a
@@ -214,6 +237,7 @@ struct PubSubTask {
     subscribers: Weak<Subscribers>,
     table: SubscriptionTable,
     direct: Option<DirectListener>,
+    announcements: Option<AnnouncementListener>,
 }
 
 enum ConnectionEnd {
@@ -401,6 +425,11 @@ impl PubSubTask {
             if let Some(direct) = direct.take_if(|it| it.topics.iter().any(|it| it == name)) {
                 (direct.on_message)(None);
             }
+            if name == ANNOUNCEMENTS_TOPIC
+                && let Some(listener) = &self.announcements
+            {
+                listener(None);
+            }
             subscribers.deliver(*kind, name, &Event::Gap { missed: None });
         }
     }
@@ -408,6 +437,7 @@ impl PubSubTask {
     fn handle_command(&mut self, command: PubSubCommand) {
         match command {
             PubSubCommand::Listen(direct) => self.direct = Some(direct),
+            PubSubCommand::ListenToAnnouncements(listener) => self.announcements = Some(listener),
             PubSubCommand::Subscribe(name, confirm) => self.table.subscribe(name, confirm),
             PubSubCommand::Unsubscribe(name) => self.table.unsubscribe(name),
             // It fails without a connection.
@@ -504,6 +534,10 @@ impl PubSubTask {
             }
         } else if topic == FAILOVER_TOPIC {
             return self.notify_gap(self.table.receiving());
+        } else if topic == ANNOUNCEMENTS_TOPIC
+            && let Some(listener) = &self.announcements
+        {
+            return listener(Some(&payload));
         } else if let Some(direct) = &self.direct
             && topic.starts_with(DIRECT_PREFIX)
             && !topic.starts_with(PRESENCE_TOPIC_PREFIX)

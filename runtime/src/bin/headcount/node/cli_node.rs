@@ -159,7 +159,9 @@ impl CliNode for RedisNode {
 
     /// Never completes: if Redis becomes unreachable, the node keeps trying to reconnect.
     async fn stopped(&self) -> String {
-        std::future::pending().await
+        let mut members = self.members();
+        while members.recv().await.is_some() {}
+        "this node has stopped, because another installation was on its Redis first".to_owned()
     }
 
     async fn leave(self) -> Result<(), Error> {

@@ -48,7 +48,6 @@ pub(crate) async fn run(args: &NodeArgs) -> Result<ExitCode, CliError> {
     if config.redis.url.is_some() {
         return Box::pin(over_redis(args, config, &mut signals, reloads)).await;
     }
-    warn_of_unused_redis_settings(&config);
     let (cluster, has_file) = (config.cluster.clone(), config.data_dir.is_some());
     let Some(node) = start(NodeBuilder::from(config).start(), &mut signals).await? else {
         return Ok(ExitCode::from(EXIT_INTERRUPTED));
@@ -69,25 +68,6 @@ pub(crate) async fn run(args: &NodeArgs) -> Result<ExitCode, CliError> {
     // After a second signal, a drop would wait for the leave.
     node.kill();
     Ok(code)
-}
-
-fn warn_of_unused_redis_settings(config: &Config) {
-    let unused = config.idle_of_redis();
-    if unused.is_empty() {
-        return;
-    }
-    let has_port = config.resp.listen.is_some() || config.resp.unix_socket.is_some();
-    let hint = if has_port {
-        ". They do not protect or configure this node's own Redis port: for that, set \
-         `resp.password` and the other `resp.*` settings"
-    } else {
-        ""
-    };
-    warn!(
-        "these settings have no effect, because they apply only with `backend = \"redis\"`: \
-         {}{hint}",
-        unused.join(", ")
-    );
 }
 
 #[cfg(feature = "redis")]

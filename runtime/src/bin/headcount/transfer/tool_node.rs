@@ -6,7 +6,7 @@
 use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::process::ExitCode;
 
-use headcount::config::{Config, RespConfig};
+use headcount::config::{Config, RedisConfig, RespConfig};
 use headcount::membership::NodeId;
 use headcount::{Node, NodeBuilder, NodeError};
 use headcount_cluster::StartError;
@@ -97,7 +97,7 @@ pub(crate) async fn with_writer<T>(
 ///
 /// It always leaves gracefully. Otherwise the node would be Down for a while.
 pub(crate) async fn with_node<T>(
-    config: Config,
+    mut config: Config,
     access: Access,
     signals: &mut Signals,
     work: impl AsyncFnOnce(&Node, Option<Outage>) -> T,
@@ -107,6 +107,8 @@ pub(crate) async fn with_node<T>(
             "this command needs a cluster, but `backend` is set to Redis; remove that setting",
         ));
     }
+    // These settings are for the Redis of an import or export.
+    config.redis = RedisConfig::default();
     if config.seeds.is_empty() {
         return Err(failure(
             "this command needs a node of the cluster: pass --seeds 127.0.0.1:7946, or a node's --config",
