@@ -20,6 +20,9 @@ pub use fault_plan::{Disruption, FaultPlan};
 pub use request::{ClientRequest, FIRST_REDIS_CLIENT, HandleKind};
 pub use settings::{HomeRequires, Settings};
 
+/// How many of the first machines are the seed nodes, in both worlds.
+pub(crate) const SEED_NODES: usize = 3;
+
 /// The nodes of a run, and everything that happens to them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -31,11 +31,9 @@ use super::server::{MainResult, Program, Server, ServerResult};
 use super::service::Service;
 use super::world::World;
 use crate::shared::plan::Plan;
+use crate::shared::plan::SEED_NODES;
 use crate::shared::{bandwidth, entropy, knobs};
 use crate::simulator::isolation;
-
-/// How many of the machines act as seed nodes.
-const SEED_NODES: usize = 3;
 
 /// The most clients. Every machine runs in every tick, and has a route to every other.
 const MAX_CLIENTS: usize = 500;

@@ -47,11 +47,9 @@ use self::jobs::Jobs;
 use self::machine::{Input, Machine};
 use self::net::{Net, wire_size};
 use self::process::{Process, ProcessParams, addr_of};
+use crate::shared::plan::SEED_NODES;
 use crate::shared::plan::{Plan, Settings};
 use crate::shared::{bandwidth, entropy, knobs};
-
-/// How many of the machines act as seed nodes.
-const SEED_NODES: usize = 3;
 
 /// The close reason for the connections of a dead process.
 const PROCESS_DIED: &str = "the peer closed the connection";

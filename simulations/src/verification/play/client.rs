@@ -110,7 +110,7 @@ impl Client {
             node,
             // A separate handle family, so that unsubscribing does not end other clients'
             // subscriptions.
-            base: ClusterPresence::new(probe.presence.shared()),
+            base: ClusterPresence::new(probe.presence.shared()).before_ready(),
             session: Rc::default(),
             tracked: Rc::default(),
             pending: None,

@@ -3,7 +3,8 @@
 //! Beyond the plan, the runner decides only when to sample nodes and how the run ends. It samples
 //! all nodes every virtual second, around each fault, and every gossip interval after the fault
 //! phase. At the end of that phase it heals all faults and restarts every stopped process, except
-//! on powered-off machines, which stay dead. Clients resume reading. Halfway through the quiescent
+//! on powered-off machines, which stay dead. If the nodes wait for those, an operator lets them
+//! proceed (`operator.rs`). Clients resume reading. Halfway through the quiescent
 //! phase they cancel their pending requests, but keep their ephemeral entries. Every node then
 //! receives the final requests (`final_requests.rs`).
 //!
@@ -14,6 +15,7 @@
 
 mod client;
 mod final_requests;
+mod operator;
 mod sampling;
 mod watcher;
 
@@ -165,6 +167,8 @@ impl<'a> Runner<'a> {
         self.sample_interval = self.plan.settings.gossip_ms.max(1);
         self.next_sample_at = begin + self.sample_interval;
         let requests_at = self.plan.final_requests_at();
+        self.advance_to(requests_at.min(begin + operator::DELAY_MS));
+        self.proceed_without_lost_machines();
         self.advance_to(requests_at);
         for client in self.clients.values_mut() {
             client.cancel_pending();

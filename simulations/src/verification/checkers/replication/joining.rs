@@ -10,15 +10,12 @@ use headcount::membership::MemberState;
 use headcount_cluster::Origin;
 use headcount_cluster::primitives::timing::MAX_PROBE_DELAY;
 
+use crate::shared::plan::SEED_NODES;
 use crate::verification::checkers::Verdict;
 use crate::verification::checkers::stable_periods::Stability;
 use crate::verification::history::{
     History, NodeSample, Process, ProcessEnd, RequestRecord, Sample, Vector,
 };
-
-/// The number of seed nodes. A joining node either finds one of them, or is one and is found by the
-/// live nodes.
-const SEED_NODES: usize = 3;
 
 /// The longest time for a seed to accept a member's probe, allowing for one lost attempt.
 const PROBE_TIMEOUT_MS: u64 = 2 * MAX_PROBE_DELAY.as_millis() as u64;
@@ -103,6 +100,7 @@ fn check_join(stability: &Stability, process: &Process, verdict: &mut Verdict) {
             .as_ref()
             .is_some_and(|now| now.origin == observed.origin)
     };
+    // A joining node either finds a seed, or is one and is found by the live nodes.
     let can_meet = process.node < SEED_NODES && is_known_seed(history, process, &others)
         || others.iter().any(|(node, _)| *node < SEED_NODES);
     let is_other = |observed: &NodeSample| {

@@ -2,6 +2,7 @@
 //! so a majority is reachable in which no node has those results.
 
 use crate::shared::generator::{Activity, PlanBuilder, Workload};
+use crate::shared::plan::SEED_NODES;
 use crate::shared::plan::{Fault, HandleKind, HomeRequires};
 use crate::verification::scenarios::Scenario;
 
@@ -14,10 +15,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 
 /// The first of the clients that increment the ticket counter, one on each node.
 const FIRST_CLIENT: u32 = 900;
-
-/// The first nodes are the seeds. Restarted nodes must reach one, or they form a cluster of their
-/// own.
-const SEED_NODES: usize = 3;
 
 fn generate(builder: &mut PlanBuilder) {
     builder.settings.home_requires = HomeRequires::Majority;
@@ -42,6 +39,7 @@ fn generate(builder: &mut PlanBuilder) {
         );
     }
     for at in builder.moments(12_000, 70_000, 120_000) {
+        // It is a seed, so that the restarted nodes reach it.
         let stale = builder.rng.index(builder.nodes.min(SEED_NODES));
         let mut others = builder.rng.shuffled(builder.nodes);
         others.retain(|node| *node != stale);
