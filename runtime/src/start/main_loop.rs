@@ -86,9 +86,10 @@ impl Runner {
     fn handle_event(&mut self, event: PresenceEvent) -> Option<StopReason> {
         match event {
             PresenceEvent::Ready(by) => {
-                let stored = self.node.shared.read(|state, _| state.stored_identity());
-                self.cluster.establish_identity(&stored.identity);
-                self.node.member_cache.refresh(&self.cluster);
+                // The founder's id may still be on its way.
+                if !matches!(by, ReadyBy::Synchronised { .. }) || self.cluster.id().is_some() {
+                    self.establish_identity();
+                }
                 let mut preparing = Box::pin(prepare_for_ready(self.node.clone(), by));
                 match (&mut preparing).now_or_never() {
                     Some(by) => self.set_ready(by),
@@ -120,7 +121,14 @@ impl Runner {
         None
     }
 
+    fn establish_identity(&self) {
+        let stored = self.node.shared.read(|state, _| state.stored_identity());
+        self.cluster.establish_identity(&stored.identity);
+        self.node.member_cache.refresh(&self.cluster);
+    }
+
     fn set_ready(&mut self, by: ReadyBy) {
+        self.establish_identity();
         self.cluster.mark_ready();
         self.node.shared.release_calls();
         self.ready.send_replace(Some(by));
