@@ -188,8 +188,9 @@ impl Core {
             to,
             identity,
         } = self.dials.remove(&number)?;
-        if matches!(purpose, DialPurpose::Probe(_)) {
+        if let DialPurpose::Probe(seed) = purpose {
             self.screen_answer(&result);
+            self.record_seed_answer(seed, to, &result);
         }
         self.record_dialed_node(to, &result);
         match purpose {

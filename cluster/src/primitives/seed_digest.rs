@@ -31,7 +31,7 @@ impl SeedDigest {
         seeds: &[String],
         addrs: impl IntoIterator<Item = A>,
     ) -> Self {
-        let hash_all = |addrs: A| Vec::from_iter(addrs.into_iter().map(hash_addr));
+        let hash_all = |addrs: A| addrs.into_iter().map(hash_addr).collect();
         let hashes: Vec<Vec<u32>> = addrs.into_iter().map(hash_all).collect();
         let sorted: BTreeSet<u32> = hashes.iter().flatten().copied().collect();
         Self {

@@ -10,18 +10,25 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use super::seeds::SeedCensus;
-use super::{Core, Phase};
+use super::{Core, DialResult, Phase};
 use crate::event::ClusterEvent;
+use crate::link::handshake::Refusal;
 use crate::primitives::id::NodeId;
 use crate::primitives::identity::ClusterId;
 use crate::primitives::member::Member;
+use crate::primitives::ports;
 
 /// The most missing seeds that a description names.
 const MAX_NAMED_SEEDS: usize = 5;
+
+/// How long a refusal shows that a node is running. It outlasts the pause between two probes.
+const REFUSAL_TTL: Duration = Duration::from_secs(10);
 
 /// Why a node must not found a cluster. Its `Display` continues "this node".
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +42,8 @@ pub enum FoundingObstacle {
         /// Its id.
         id: ClusterId,
     },
+    /// A seed refuses it, so several new nodes may have the same mistake in their settings.
+    Refused(SocketAddr, Refusal),
     /// It has met a ready node, and has lost it before it had the data.
     ClusterLost(NodeId),
 }
@@ -51,6 +60,9 @@ impl FoundingObstacle {
                 "Correct `seeds` or `data_dir`. If this node does belong to that cluster, `headcount ask ADDRESS \
                  MERGE {id}` joins it, with all of this node's data"
             ),
+            Self::Refused(..) => "Give this node the settings of the nodes that are ready, and do not stop those. \
+                If that node belongs to another cluster, remove it from `seeds`"
+                .to_owned(),
             Self::ClusterLost(_) => "Start or reconnect that node. If its data is lost for good, `headcount ask \
                 ADDRESS PROCEED` starts a cluster without it"
                 .to_owned(),
@@ -71,6 +83,9 @@ impl fmt::Display for FoundingObstacle {
                 "is waiting for its seeds: they lead to {addr}, which belongs to the cluster {id}, but this node's \
                  other seeds or its data file suggest another cluster"
             ),
+            Self::Refused(addr, refusal) => {
+                write!(f, "is waiting for its seeds: {addr} refuses it: {refusal}")
+            }
             Self::ClusterLost(node) => write!(
                 f,
                 "is waiting for its cluster: it has met the ready node {node}, but cannot load the data from it"
@@ -102,6 +117,8 @@ pub(super) struct Founding {
     last_ready: Option<NodeId>,
     /// The ready nodes that it has met, except those that have crashed.
     ready: Vec<Member>,
+    /// The seeds' addresses that have refused this node's settings, and when they last did.
+    refusals: BTreeMap<SocketAddr, (Refusal, Duration)>,
     /// What the layer above was last told.
     reported: Option<FoundingObstacle>,
 }
@@ -127,6 +144,27 @@ impl Founding {
 }
 
 impl Core {
+    /// Records whether a seed refuses this node's settings. A port range may be shared with other
+    /// clusters, and a node with a data file has the rules for files instead.
+    pub(super) fn record_seed_answer(&mut self, seed: usize, to: SocketAddr, answer: &DialResult) {
+        let is_range = ports::split(self.seeds.name(seed)).is_some_and(|(_, spare)| spare > 0);
+        let (refusals, now) = (&mut self.founding.refusals, self.now);
+        refusals.retain(|_, (_, at)| now < *at + REFUSAL_TTL);
+        if let DialResult::Refused(
+            refusal @ (Refusal::OtherKey
+            | Refusal::OtherCluster { .. }
+            | Refusal::OtherSetting { .. }),
+        ) = answer
+        {
+            if !is_range && self.identity.own().is_empty() {
+                refusals.insert(to, (refusal.clone(), now));
+            }
+        } else if matches!(answer, DialResult::Accepted { member, .. } if member.addr == to) {
+            // Behind a load balancer, the node that has refused would still be there.
+            refusals.remove(&to);
+        }
+    }
+
     /// Tells the layer above if the obstacle has changed.
     pub(super) fn report_founding_obstacle(&mut self) {
         if self.phase != Phase::Running || self.is_ready() {
@@ -149,6 +187,12 @@ impl Core {
         // The startup quorum of the layer above replaces the other rules.
         if self.config.cluster_size > 0 {
             return None;
+        }
+        let mut refusals = self.founding.refusals.iter();
+        if let Some((addr, (refusal, _))) =
+            refusals.find(|(_, (_, at))| self.now < *at + REFUSAL_TTL)
+        {
+            return Some(FoundingObstacle::Refused(*addr, refusal.clone()));
         }
         if let Some(node) = self.lost_ready_node() {
             return Some(FoundingObstacle::ClusterLost(node.clone()));

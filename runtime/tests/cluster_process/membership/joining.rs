@@ -275,6 +275,22 @@ fn a_node_that_reaches_no_seed_says_so_and_waits_until_one_starts() {
 }
 
 #[test]
+fn two_new_nodes_with_a_mistyped_cluster_name_found_nothing_beside_the_old_one() {
+    let [a, b, c] = plans(["a", "b", "c"]);
+    // A node that is refused from the start, and accepted by nobody, does not start at all.
+    let mut first = b.cluster("tset").spawn();
+    first.logs("is listening on");
+    let old = a.without_seeds().start();
+    first.logs("refused this node");
+    let second = c.cluster("tset").spawn();
+    let reason = format!("is waiting for its seeds: {} refuses it", old.address());
+    first.logs(&reason);
+    second.logs(&reason);
+    old.kill();
+    first.ready();
+}
+
+#[test]
 fn with_require_join_unreachable_seeds_are_fatal_and_are_listed() {
     let [dead, other] = ["dead", "other"].map(Plan::new);
     let plan =
