@@ -75,14 +75,14 @@ impl TestNetwork {
     pub(super) fn members(&self, host: u8) -> Vec<u8> {
         let members = self.nodes[&host].members();
         let hosts = members.filter_map(|(member, _)| self.host_at(member.addr));
-        BTreeSet::from_iter(hosts).into_iter().collect()
+        hosts.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     pub(super) fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
         while self.now < end {
             self.now += Duration::from_millis(200);
-            for host in Vec::from_iter(self.nodes.keys().copied()) {
+            for host in self.nodes.keys().copied().collect::<Vec<_>>() {
                 self.serve_links(host);
                 let (now, wall) = (self.now, self.wall());
                 let core = self.nodes.get_mut(&host).unwrap();
@@ -109,7 +109,7 @@ impl TestNetwork {
 
     /// Keeps the working links alive, and passes on their peers' identities.
     fn serve_links(&mut self, host: u8) {
-        for link in Vec::from_iter(self.nodes[&host].links().cloned()) {
+        for link in self.nodes[&host].links().cloned().collect::<Vec<_>>() {
             let peer = self
                 .route(host, link.peer().addr)
                 .map(|it| &self.nodes[&it]);

@@ -70,7 +70,11 @@ impl Replica {
     /// Records that this node leaves while these persistent nodes are running.
     pub(crate) fn write_stop_record(&mut self, running: &[&NodeId], now: WallMs) {
         let names = running.iter().map(|node| node.as_str());
-        let record = Vec::from_iter([STOP_RECORD].into_iter().chain(names)).join(" ");
+        let record = [STOP_RECORD]
+            .into_iter()
+            .chain(names)
+            .collect::<Vec<_>>()
+            .join(" ");
         if let Some(node) = self.node.clone() {
             self.set_reserved_field(PERSISTENT_NODES_KEY, node.as_str(), &record, now);
         }

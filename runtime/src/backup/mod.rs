@@ -134,7 +134,7 @@ impl Backup {
     ) -> io::Result<usize> {
         let mut file = Vec::new();
         encode(&self.shared, &mut file, &header(cluster), |bytes| {
-            progress("writing", bytes, 0)
+            progress("writing", bytes, 0);
         })?;
         let file = Bytes::from(file);
         let verifying = |done, total| progress("verifying", done, total);

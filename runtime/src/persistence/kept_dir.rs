@@ -202,7 +202,10 @@ impl Addresses {
 
     fn encode(&self) -> String {
         let addrs = [&self.own].into_iter().chain(&self.seeds);
-        let addrs = Vec::from_iter(addrs.map(SocketAddr::to_string)).join(",");
+        let addrs = addrs
+            .map(SocketAddr::to_string)
+            .collect::<Vec<_>>()
+            .join(",");
         format!("{HEADER_PREFIX},{addrs}")
     }
 
@@ -226,7 +229,7 @@ impl Addresses {
         let own = (with_own || self.seeds.is_empty()).then_some(self.own);
         let addrs = self.seeds.iter().copied().chain(own);
         SeedDigest::new(
-            &Vec::from_iter(addrs.clone().map(|it| it.to_string())),
+            &addrs.clone().map(|it| it.to_string()).collect::<Vec<_>>(),
             addrs.map(|addr| [addr]),
         )
     }

@@ -50,7 +50,9 @@ async fn stop(node: Node, directory: &Path) {
 fn data_files(directory: &Path) -> Vec<String> {
     let folders = fs::read_dir(directory).unwrap().map(|it| it.unwrap());
     let folders = folders.filter(|it| it.path().join("data").exists());
-    let mut names = Vec::from_iter(folders.map(|it| it.file_name().into_string().unwrap()));
+    let mut names = folders
+        .map(|it| it.file_name().into_string().unwrap())
+        .collect::<Vec<_>>();
     names.sort();
     names
 }

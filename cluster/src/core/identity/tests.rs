@@ -38,7 +38,7 @@ fn a_reused_address_merges_nothing_and_is_reported_on_both_sides() {
     assert_eq!(network.members(13), [1, 2]);
     let others = |host| {
         let others = network.nodes[&host].other_clusters().into_iter();
-        Vec::from_iter(others.map(|it| (it.id, it.is_at_seed)))
+        others.map(|it| (it.id, it.is_at_seed)).collect::<Vec<_>>()
     };
     assert_eq!(others(11), [(production, true)]);
     assert_eq!(others(13), [(staging, false)]);

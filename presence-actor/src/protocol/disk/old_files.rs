@@ -91,7 +91,11 @@ impl fmt::Display for FileWait {
 }
 
 fn list(nodes: &[NodeId], separator: &str) -> String {
-    Vec::from_iter(nodes.iter().map(NodeId::whole)).join(separator)
+    nodes
+        .iter()
+        .map(NodeId::whole)
+        .collect::<Vec<_>>()
+        .join(separator)
 }
 
 impl State {

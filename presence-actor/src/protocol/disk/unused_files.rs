@@ -136,7 +136,7 @@ impl State {
         if self.journal.is_some() {
             (self.disk.loaded_at).get_or_insert(self.replica.uptime.last_round_at());
         }
-        let is_new = !self.has_applied(&Vec::from_iter(file.covered.iter()));
+        let is_new = !self.has_applied(&file.covered.iter().collect::<Vec<_>>());
         if is_new {
             self.begin_stored_merge(std::mem::take(&mut file.chunks), file.covered.clone());
         }
