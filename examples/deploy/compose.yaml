@@ -74,6 +74,8 @@ services:
     <<: *node
     environment: *settings
     deploy: { replicas: 0 }
+    # Replicas stop before the voters, so that the last node to stop has a volume.
+    depends_on: [a, b, c]
     # Docker chooses the host's port: `docker compose port --index 2 replica 6379` prints it.
     ports: ["127.0.0.1::6379"]
 

@@ -127,18 +127,19 @@ fn the_services_keep_their_data_and_are_healthy_only_with_a_majority() {
         let mut replicas = [4, 5].map(|number| project.start("replica", number));
         project.until_healthy(&replicas);
 
-        // `docker compose down`, and `up` with the replicas.
-        terminate(
-            voters
-                .iter_mut()
-                .chain(&mut replicas)
-                .map(|it| &mut it.node),
+        // `docker compose down` and `up`, which follow the dependencies.
+        assert_eq!(
+            strings(&project.file["services"]["replica"]["depends_on"]),
+            VOTERS
         );
+        for containers in [&mut replicas[..], &mut voters] {
+            terminate(containers.iter_mut().map(|it| &mut it.node));
+        }
         drop((voters, replicas));
-        let services = ["replica"; 2].into_iter().chain(VOTERS).zip(11..);
+        let services = VOTERS.into_iter().chain(["replica"; 2]).zip(11..);
         let mut all: Vec<_> = services.map(|(it, n)| project.start(it, n)).collect();
         project.until_healthy(&all);
-        let voters = &mut all[2..];
+        let voters = &mut all[..VOTERS.len()];
         assert_eq!(project.redis_cli(voters, read), r#"*["alice"]"#);
 
         terminate([&mut voters[2].node]);
