@@ -3,11 +3,12 @@
 //! The nodes `a` and `b` have run the actor without `c`, and `c` without them. They have met again,
 //! and kept the state of `c` under `headcount:discarded:1:`. Only the directory of `a` is stored.
 
+use cluster_harness::wait::until;
 use headcount::Node;
 use headcount::node::RemoteConsole;
 
 use crate::fixtures::copy_of;
-use crate::nodes::{builder, start};
+use crate::nodes::builder;
 
 /// Returns the cells of a console command's table, with its heading.
 async fn ask(node: &Node, command: &str) -> Vec<Vec<String>> {
@@ -24,7 +25,14 @@ async fn ask(node: &Node, command: &str) -> Vec<Vec<String>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_reads_the_discarded_state() {
     let data_dir = copy_of("0.1.6/discarded");
-    let node = start(builder("a").data_dir(data_dir.path())).await;
+    let node = builder("a")
+        .data_dir(data_dir.path())
+        .start()
+        .await
+        .unwrap();
+    // It waits for the files of the other nodes.
+    until("the node proceeds", async || node.proceed()).await;
+    node.ready().await.unwrap();
     let json = r#"{"gold":101,"migrated_from":null}"#;
 
     // The age is not checked, because it is derived from the prolonged deadline.

@@ -233,6 +233,11 @@ fn the_named_remedies_end_every_outage_after_an_interrupted_shutdown() {
         for node in (0..nodes).filter(|node| *node == nodes - 1 || rng.random()) {
             start(&mut cluster, node);
         }
+        if cluster.waits_for_files(nodes - 1) {
+            for absent in cluster.nodes[nodes - 1].absent_persistent_nodes() {
+                cluster.nodes[nodes - 1].forget_node(&absent).unwrap();
+            }
+        }
         for _ in 0..2 {
             cluster.run_rounds(45);
             for node in cluster.running() {

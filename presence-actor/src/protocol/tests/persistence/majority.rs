@@ -94,6 +94,9 @@ fn nodes_that_stop_and_start_in_any_order_repeat_no_ticket() {
         for node in starts {
             start(&mut cluster, node);
             is_last_back |= node == stops[2];
+            if !is_last_back && cluster.waits_for_files(node) {
+                continue;
+            }
             let outcome = next_ticket(&mut cluster, node);
             if is_last_back {
                 assert_eq!(
