@@ -110,7 +110,7 @@ async fn each_option_of_another_client_is_refused_with_the_form_that_works() {
     let address = format!("127.0.0.1:{}", crate::ports::free_port());
     let url = |rest: &str| builder().url(format!("redis://{address}{rest}"));
     let sentinel = |rest: &str| builder().sentinel("game", [format!("{address}{rest}")]);
-    for (options, advice) in [
+    for (options, advice) in vec![
         (url("?db=3"), "redis://host:port/NUMBER"),
         (
             url("?protocol=2&ssl=true"),
