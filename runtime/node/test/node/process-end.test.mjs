@@ -130,10 +130,11 @@ test("a job that exits without leaving keeps its awaited writes", async (t) => {
   t.after(() => server.kill());
   const run = project(t, { seeds: [server.me().address] });
   const { end, stderr } = await run(`${START}
-    for (let index = 0; index < 1000; index++) await node.presence.sadd("banned", String(index));
+    // Enough that the writes are still on their way at the exit.
+    for (let index = 0; index < 20; index++) await node.presence.sadd("banned", String(index).padEnd(200_000));
     process.exit();`);
   assert.equal(end, 0, stderr);
-  await until(async () => (await server.presence.scard("banned")) === 1000);
+  await until(async () => (await server.presence.scard("banned")) === 20);
 });
 
 test("a node that has stopped leaves no listener on the process", async () => {

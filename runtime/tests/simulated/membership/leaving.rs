@@ -101,7 +101,7 @@ fn a_successor_that_never_finishes_delays_the_leave_only_until_its_deadline() {
             let started_at = world.now();
             let report = world.leave("a");
             assert_eq!(report.data, DataOutcome::Discarded, "{report}");
-            assert!(world.now() - started_at <= LEAVE_DEADLINE);
+            assert!(world.now() <= started_at + LEAVE_DEADLINE);
         });
     }
 }
@@ -116,7 +116,7 @@ fn the_last_node_does_not_wait_for_a_node_that_has_left() {
         world.leave("b");
         let started_at = world.now();
         let report = world.leave("a");
-        assert!(world.now() - started_at < secs(1));
+        assert!(world.now() < started_at + secs(1));
         assert_eq!(
             (report.check(), report.data),
             (Ok(()), DataOutcome::Discarded)
