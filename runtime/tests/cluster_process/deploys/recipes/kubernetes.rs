@@ -71,7 +71,7 @@ impl Kubelet<'_> {
         (directory, mount["mountPath"].as_str().unwrap().to_owned())
     }
 
-    /// No ConfigMap exists, and the pods have no labels for their topology.
+    /// No `ConfigMap` exists, and the pods have no labels for their topology.
     fn value_of(&self, variable: &Value, host: &Host) -> Option<String> {
         let source = &variable["valueFrom"];
         if source["configMapKeyRef"]["optional"] == true {
