@@ -17,4 +17,4 @@ mod simulator;
 mod unpolled_calls;
 mod whole_game;
 
-use runtime_harness::simulated::{inspect, seeds, tasks};
+use runtime_harness::simulated::{inspect, seeds, startup, tasks};

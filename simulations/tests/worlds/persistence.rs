@@ -14,6 +14,8 @@ use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
+use crate::startup::start_without_absent_nodes;
+
 const NODES: [&str; 3] = ["n0", "n1", "n2"];
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -126,7 +128,7 @@ fn an_atomic_result_saved_by_a_majority_is_never_repeated() {
                 for ticket in 1..10 {
                     let [caller, other] = [0, 1].map(|next| NODES[(ticket + next) % 3]);
                     world.boot(other);
-                    world.start(caller);
+                    start_without_absent_nodes(world, caller);
                     // Enough data to trigger a rewrite, so that the power also fails right after
                     // the new file is renamed.
                     world
@@ -163,10 +165,11 @@ fn most_voters_resume_from_their_disks_after_a_power_loss() {
         world.start_all();
         assert_eq!(ticket(world), Ok(1));
         power_off(world);
-        world.start("n0");
+        world.boot("n0");
+        world.run_for(20 * SECOND);
         assert!(matches!(
             ticket(world),
-            Err(Error::TryAgain(TryAgain::NoVoters { .. }))
+            Err(Error::TryAgain(TryAgain::NotReady { .. }))
         ));
         world.start("n2");
         assert_eq!(ticket(world), Ok(2));

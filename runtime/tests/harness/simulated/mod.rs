@@ -2,4 +2,5 @@
 
 pub mod inspect;
 pub mod seeds;
+pub mod startup;
 pub mod tasks;

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::saves::full_memory::{LIMIT_BYTES, fill_memory};
 use super::tally::{NODES, run_scenario};
 use crate::inspect::{run_command, secs, value};
+use crate::startup::start_without_absent_nodes;
 
 const OLD_PREFIX: &str = "headcount:colyseus:durable:1:";
 
@@ -516,8 +517,8 @@ fn only_the_rooms_without_a_running_host_wait_for_a_missing_data_file() {
         for node in NODES {
             world.power_off(node);
         }
-        world.boot("n0");
-        world.run_for(secs(20));
+        start_without_absent_nodes(world, "n0");
+        world.run_for(secs(10));
         for id in ["a", "old"] {
             assert!(matches!(status(world, "n0", id), RoomStatus::Suspended(_)));
         }

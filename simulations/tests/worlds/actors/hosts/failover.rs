@@ -12,6 +12,7 @@ use crate::actors::tally::{
     collect_updates, create, log_count, on, run_default, run_scenario, tallies, tally_keys,
 };
 use crate::inspect::{secs, set};
+use crate::startup::start_without_absent_nodes;
 use crate::tasks::{spawn, wait_for_task};
 
 #[test]
@@ -171,7 +172,7 @@ fn the_first_host_after_a_full_shutdown_waits_for_newer_snapshots() {
                 world.leave(node);
             }
             for node in NODES {
-                world.start(node);
+                start_without_absent_nodes(world, node);
                 world.run_for(secs(12));
             }
             assert_eq!(ask(world, "n0", "a", TallyCommand::Read), Ok(3));
@@ -194,7 +195,7 @@ fn a_host_warns_when_it_stops_waiting_for_newer_snapshots() {
                 ask(world, node, "a", TallyCommand::Add(1)).unwrap();
                 world.leave(node);
             }
-            world.start("n0");
+            start_without_absent_nodes(world, "n0");
             world.run_for(secs(55));
             assert_eq!(warnings(), 0);
             world.run_for(secs(20));

@@ -10,6 +10,7 @@ use headcount_simulations::{Server, ServerResult, Simulation, World, seeds, with
 use super::{MAX_MEMORY_BYTES, NODES, fill_memory, serve_until_leave};
 use crate::inspect::secs;
 use crate::membership::log::{capture_warnings, warnings_with};
+use crate::startup::start_without_absent_nodes;
 use crate::tasks::{spawn, wait_for_task};
 
 const WINDOW: Duration = Duration::from_secs(20);
@@ -466,7 +467,7 @@ fn a_node_that_restarts_alone_from_its_file_reports_nobody_within_the_grace_peri
             } else {
                 world.partition(&["n2"], &["n0", "n1"]);
             }
-            world.start("n2");
+            start_without_absent_nodes(world, "n2");
             world.run_for(GRACE.saturating_sub(secs(15)));
             assert_eq!(events(), []);
             world.heal();
