@@ -1,7 +1,7 @@
 //! Cores that dial each other directly, for the tests of founding and identity. There is no gossip,
 //! so a node knows only those with which it has had a handshake.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,6 +15,8 @@ use crate::primitives::clock::WallMs;
 use crate::primitives::id::NodeId;
 use crate::primitives::identity::{ClusterId, ClusterIdentity};
 
+pub(super) const BALANCER: u8 = 100;
+
 /// Nodes by the last byte of their address.
 #[derive(Debug, Default)]
 pub(super) struct TestNetwork {
@@ -23,6 +25,8 @@ pub(super) struct TestNetwork {
     /// What each node has last reported.
     pub(super) obstacles: BTreeMap<u8, Option<FoundingObstacle>>,
     pub(super) dns: BTreeMap<String, Vec<SocketAddr>>,
+    /// The targets of the load balancer at [`BALANCER`], which takes them in turn.
+    pub(super) targets: VecDeque<u8>,
     /// The nodes on one side of a partition.
     pub(super) cut_off: BTreeSet<u8>,
 }
@@ -102,6 +106,14 @@ impl TestNetwork {
         nodes.find_map(|(host, core)| (core.me.addr == addr).then_some(*host))
     }
 
+    fn balance(&mut self, to: SocketAddr) -> SocketAddr {
+        if to != addr(BALANCER) {
+            return to;
+        }
+        self.targets.rotate_left(1);
+        addr(self.targets[0])
+    }
+
     fn route(&self, from: u8, to: SocketAddr) -> Option<u8> {
         let is_reachable = |to: &u8| self.cut_off.contains(&from) == self.cut_off.contains(to);
         self.host_at(to).filter(is_reachable)
@@ -131,6 +143,7 @@ impl TestNetwork {
                 let addrs = self.dns.get(&name).cloned();
                 core.handle_resolved(self.now, seed, addrs.ok_or("no such host".to_owned()));
             } else if let Output::Dial { number, to, hello } = output {
+                let to = self.balance(to);
                 let reply = self.route(host, to).map(|it| self.answer(it, &hello));
                 let result = reply.map_or_else(no_answer, Into::into);
                 let core = self.nodes.get_mut(&host).unwrap();

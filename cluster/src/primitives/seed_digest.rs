@@ -55,6 +55,11 @@ impl SeedDigest {
         }
     }
 
+    /// Whether the other leads to all of these addresses too.
+    pub fn is_part_of(&self, other: &Self) -> bool {
+        self.addrs.is_subset(&other.addrs)
+    }
+
     /// Whether the nodes at `addr` and `other_addr` *share seeds*: most of the shorter list is in the
     /// other. A node without seeds has nothing to compare, and shares them with any node.
     pub fn is_shared(&self, addr: SocketAddr, other: &Self, other_addr: SocketAddr) -> bool {

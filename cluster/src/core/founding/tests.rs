@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::config::ClusterConfig;
-use crate::core::test_network::{TestNetwork, addr, config};
+use crate::core::test_network::{BALANCER, TestNetwork, addr, config};
 
 const MINUTE: Duration = Duration::from_mins(1);
 
@@ -82,6 +82,21 @@ fn the_second_of_three_seeds_ends_the_wait_and_its_loss_renews_it() {
     network.nodes.remove(&2);
     network.run(MINUTE);
     assert_eq!(shortfall(&network, 1), Some((1, 3)));
+}
+
+#[test]
+fn a_balancer_is_present_only_once_all_of_its_targets_are() {
+    let mut network = TestNetwork::default();
+    network.targets.extend([1, 2]);
+    network.cut_off.insert(2);
+    network.start(2, config(2, &[BALANCER]));
+    for _ in 0..60 {
+        network.run(Duration::from_secs(1));
+        assert_eq!(shortfall(&network, 2), Some((0, 1)));
+    }
+    network.targets.retain(|it| *it == 2);
+    network.run(Duration::from_secs(15));
+    assert_eq!(shortfall(&network, 2), None);
 }
 
 #[test]

@@ -9,8 +9,9 @@
 //!
 //! Two clusters merge only if they share seeds, and
 //! - each reaches the other through its seeds, as two halves that were founded in a partition do; or
-//! - most of the seeds of one lead to the other, whose nodes have identical seeds or the names of
-//!   former members, as after a restart of all seeds.
+//! - most of the seeds of one lead to the other, whose nodes have identical seeds, or all of those
+//!   seeds and the names of former members, as after a restart of all seeds. Names alone show
+//!   nothing, because a copy of a deployment has them too.
 //!
 //! A seed whose address was reused leads only one way, and to a node with other seeds.
 
@@ -349,7 +350,8 @@ impl Core {
     /// wherever its operator has pointed it.
     fn are_seeds_evidence_enough(&self, is_in: impl Fn(&Contact) -> bool) -> bool {
         let (theirs, machines) = self.count_machines_of(is_in);
-        theirs > 0 && self.me.node.is_tool() || 2 * theirs > machines && !self.has_present_seed()
+        theirs > 0 && self.me.node.is_tool()
+            || 2 * theirs > machines && !self.may_have_present_seed()
     }
 
     /// Returns whether there was a cluster to merge with.
@@ -381,7 +383,7 @@ impl Core {
         let was_member = |it: &Contact| self.membership.highest(&it.member.node).is_some();
         let (restarted, machines) = self.count_machines_of(|it| {
             is_candidate(it)
-                && (was_member(it)
+                && (was_member(it) && own_seeds.is_part_of(&it.affiliation.seeds)
                     || is_seedless(it)
                     || own_seeds.is_identical(&it.affiliation.seeds))
         });

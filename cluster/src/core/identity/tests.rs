@@ -1,6 +1,6 @@
 use super::*;
 use crate::core::FoundingObstacle;
-use crate::core::test_network::{TestNetwork, addr, config};
+use crate::core::test_network::{BALANCER, TestNetwork, addr, config};
 use crate::primitives::id::NodeId;
 
 const MINUTE: Duration = Duration::from_mins(1);
@@ -42,6 +42,23 @@ fn a_reused_address_merges_nothing_and_is_reported_on_both_sides() {
     };
     assert_eq!(others(11), [(production, true)]);
     assert_eq!(others(13), [(staging, false)]);
+}
+
+#[test]
+fn a_copy_that_reuses_most_seeds_with_their_node_names_merges_nothing() {
+    let mut network = TestNetwork::default();
+    let staging = network.start_cluster(&[11, 12, 13], STAGING_SEEDS);
+    network.nodes.retain(|host, _| *host == 11);
+    network.cut_off.insert(11);
+    let production = network.start_cluster(&[1, 12, 13], &[1, 12, 13]);
+    network.cut_off.clear();
+    network.run(MINUTE);
+    assert_ne!(production, staging);
+    assert_eq!(
+        [11, 12].map(|it| network.id(it)),
+        [Some(staging), Some(production)]
+    );
+    assert_eq!(network.nodes[&11].other_clusters().len(), 1);
 }
 
 #[test]
@@ -130,6 +147,19 @@ fn a_node_joins_through_any_member_that_most_of_its_seeds_lead_to() {
     let id = network.start_cluster(&[1, 2], &[1]);
     network.start(3, config(3, &[2]));
     assert_eq!((network.id(3), network.members(3)), (Some(id), vec![2]));
+}
+
+#[test]
+fn a_node_joins_a_cluster_with_other_seeds_only_if_its_balancer_leads_nowhere_else() {
+    let mut network = TestNetwork::default();
+    let id = network.start_cluster(&[1], &[1]);
+    network.targets.extend([2, 1]);
+    network.start(2, config(2, &[BALANCER]));
+    network.run(MINUTE);
+    assert_eq!(network.id(2), None);
+    network.targets.retain(|it| *it == 1);
+    network.run(Duration::from_secs(15));
+    assert_eq!(network.id(2), Some(id));
 }
 
 #[test]

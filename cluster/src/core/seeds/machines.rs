@@ -1,11 +1,13 @@
 //! The machines that the seeds name, and the nodes that they lead to.
 //!
 //! Each resolved IP address is one machine, whatever its ports, and so is each name that does not
-//! resolve. Loopback addresses belong to this node's own machine.
+//! resolve. Loopback addresses belong to this node's own machine. A load balancer counts as one too,
+//! but leads somewhere only after a [streak](super::streak) of such answers.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use super::streak::Streak;
 use super::{ProbeOutcome, Seed};
 use crate::core::Core;
 use crate::link::Link;
@@ -42,7 +44,7 @@ impl SeedCensus {
 #[derive(Debug, Default)]
 pub(super) struct Resolution {
     /// The addresses of the last successful lookup, each with the outcome of its last probe.
-    addrs: BTreeMap<SocketAddr, Option<ProbeOutcome>>,
+    addrs: BTreeMap<SocketAddr, (Option<ProbeOutcome>, Streak)>,
     /// Why the last lookup failed.
     error: Option<String>,
     /// Whether it has had this node's address while the node was not ready.
@@ -57,14 +59,14 @@ impl Resolution {
             .into_iter()
             .flat_map(|it| ports::addrs(it, spare_ports));
         Self {
-            addrs: addrs.map(|addr| (addr, None)).collect(),
+            addrs: addrs.map(|addr| (addr, Default::default())).collect(),
             ..Self::default()
         }
     }
 
     pub(super) fn record_addrs(&mut self, addrs: &[SocketAddr], joining: Option<SocketAddr>) {
         let mut known = std::mem::take(&mut self.addrs);
-        let with_outcome = |addr: &SocketAddr| (*addr, known.remove(addr).flatten());
+        let with_outcome = |addr: &SocketAddr| (*addr, known.remove(addr).unwrap_or_default());
         self.addrs = addrs.iter().map(with_outcome).collect();
         self.error = None;
         self.has_listed_joining_node |= joining.is_some_and(|me| self.addrs.contains_key(&me));
@@ -75,7 +77,9 @@ impl Resolution {
     }
 
     pub(super) fn record_outcome(&mut self, addr: SocketAddr, outcome: ProbeOutcome) {
-        self.addrs.insert(addr, Some(outcome));
+        let (last, streak) = self.addrs.entry(addr).or_default();
+        streak.record(&outcome);
+        *last = Some(outcome);
     }
 }
 
@@ -89,6 +93,7 @@ enum Machine<'a> {
 struct Port<'a> {
     addr: SocketAddr,
     outcome: Option<&'a ProbeOutcome>,
+    streak: Streak,
 }
 
 impl Port<'_> {
@@ -105,7 +110,7 @@ impl Core {
             ..SeedCensus::default()
         };
         for (machine, ports) in self.seed_machines() {
-            if ports.iter().any(|it| self.is_own(it) || self.is_linked(it)) {
+            if (ports.iter()).any(|it| self.is_present(it) && self.is_conclusive(it)) {
                 census.present += 1;
             } else {
                 census.missing.push(self.describe_missing(&machine, &ports));
@@ -125,9 +130,10 @@ impl Core {
         (machines.values().filter(is_match).count(), machines.len())
     }
 
-    /// Whether a seed leads to this node or to a linked one.
-    pub(in crate::core) fn has_present_seed(&self) -> bool {
-        self.seed_census().present > 0
+    /// Whether a seed leads to this node or to a linked one, or is a load balancer that still may.
+    pub(in crate::core) fn may_have_present_seed(&self) -> bool {
+        let is_possible = |it: &Port<'_>| self.is_present(it) || !self.is_conclusive(it);
+        self.seed_machines().values().flatten().any(is_possible)
     }
 
     pub(in crate::core) fn seed_digest(&self) -> SeedDigest {
@@ -138,11 +144,13 @@ impl Core {
 
     /// Whether a seed has led to a node that advertises another address, as a load balancer does.
     pub(super) fn has_seed_alias(&self) -> bool {
-        let is_alias = |port: &Port<'_>| match port.outcome {
-            Some(ProbeOutcome::OwnAddress) => port.addr != self.me.addr,
-            Some(_) | None => port.node().is_some_and(|node| node.addr != port.addr),
-        };
-        self.seed_machines().values().flatten().any(is_alias)
+        (self.seed_machines().values().flatten()).any(|it| self.is_alias(it))
+    }
+
+    /// Whether a few more probes are likely to show where a load balancer leads.
+    pub(super) fn has_promising_alias(&self) -> bool {
+        let is_promising = |it: &Port<'_>| !self.is_conclusive(it) && it.streak.is_promising();
+        self.seed_machines().values().flatten().any(is_promising)
     }
 
     fn seed_machines(&self) -> BTreeMap<Machine<'_>, Vec<Port<'_>>> {
@@ -159,16 +167,35 @@ impl Core {
             }
             // A name with both kinds of address lists each of its machines twice.
             let is_dual = addrs.keys().any(is_own_family);
-            for (addr, outcome) in addrs.iter().filter(|it| !is_dual || is_own_family(it.0)) {
+            for (addr, (outcome, streak)) in
+                addrs.iter().filter(|it| !is_dual || is_own_family(it.0))
+            {
                 let ip = Some(addr.ip()).filter(|ip| !ip.is_loopback());
                 let machine = Machine::At(ip.unwrap_or(own_ip));
                 machines.entry(machine).or_default().push(Port {
                     addr: *addr,
                     outcome: outcome.as_ref(),
+                    streak: *streak,
                 });
             }
         }
         machines
+    }
+
+    fn is_alias(&self, port: &Port<'_>) -> bool {
+        match port.outcome {
+            Some(ProbeOutcome::OwnAddress) => port.addr != self.me.addr,
+            Some(_) | None => port.node().is_some_and(|node| node.addr != port.addr),
+        }
+    }
+
+    /// Whether the last probe of an address speaks for all machines behind it.
+    fn is_conclusive(&self, port: &Port<'_>) -> bool {
+        !self.is_alias(port) || port.addr.ip().is_loopback() || port.streak.is_conclusive()
+    }
+
+    fn is_present(&self, port: &Port<'_>) -> bool {
+        self.is_own(port) || self.is_linked(port)
     }
 
     /// A machine's own host name often resolves to a loopback address on which nothing listens.
@@ -189,6 +216,9 @@ impl Core {
         let answered = ports.iter().find(|port| port.node().is_some());
         if let Some(port) = answered.or(ports.first()) {
             let why = match port.outcome.map(ProbeOutcome::failure) {
+                _ if self.is_present(port) => {
+                    "it may be a load balancer, and not all of its targets have answered".to_owned()
+                }
                 Some(Some(why)) => why,
                 Some(None) => "it has answered, but has no link with this node".to_owned(),
                 None => "it has not answered yet".to_owned(),

@@ -12,11 +12,13 @@
 //!
 //! - `startup`: whether the node may start, and under which incarnation
 //! - `machines`: which machines the seeds name, and which of them are present
+//! - `streak`: when the answers of a load balancer are conclusive
 //! - `diagnostics`: what is logged and reported about unreachable seeds
 
 mod diagnostics;
 mod machines;
 mod startup;
+mod streak;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -482,17 +484,19 @@ impl Core {
 
     /// The delay of a round that must come before this node or a seed founds a cluster.
     fn urgent_probe_delay(&mut self) -> Option<Duration> {
-        let interval = self.config.gossip_interval;
         let must_retry = std::mem::take(&mut self.seeds.must_retry);
-        // A load balancer may have chosen only new nodes so far.
-        let is_searching = !self.is_ready()
-            && !self.founding.has_met_ready_node()
-            && self.since_start() < self.config.join_timeout;
-        if is_searching && self.has_seed_alias() {
-            Some(interval / BALANCER_PROBES_PER_ROUND)
-        } else {
-            must_retry.then_some(interval * EARLY_PROBE_ROUNDS)
+        let retry_delay = must_retry.then_some(self.config.gossip_interval * EARLY_PROBE_ROUNDS);
+        self.balancer_probe_delay().or(retry_delay)
+    }
+
+    /// The delay of the next round, if a load balancer may have chosen only some of its targets.
+    fn balancer_probe_delay(&self) -> Option<Duration> {
+        if self.is_ready() || self.founding.has_met_ready_node() {
+            return None;
         }
+        let is_new = self.since_start() < self.config.join_timeout;
+        (is_new && self.has_seed_alias() || self.has_promising_alias())
+            .then_some(self.config.gossip_interval / BALANCER_PROBES_PER_ROUND)
     }
 
     /// Treats a seed's acceptance as a sign of life, unless the seed is already Up or its link shows

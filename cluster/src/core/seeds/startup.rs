@@ -55,7 +55,8 @@ impl Core {
             self.outputs.push_back(Output::Started(Err(error)));
         } else {
             let wait = self.seeds.backoff.next_delay(&mut self.rng);
-            self.set_timer(wait, Timer::Probe);
+            let limit = self.balancer_probe_delay().unwrap_or(wait);
+            self.set_timer(wait.min(limit), Timer::Probe);
         }
     }
 
