@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod actors;
+mod deployments;
 mod exploration;
 mod healing;
 mod matchmaking;
