@@ -164,7 +164,7 @@ impl Checker {
         if is_due {
             self.next_read = world.now() + CLIENT_INTERVAL;
         }
-        for machine in Vec::from_iter(self.replicas.keys().copied()) {
+        for machine in self.replicas.keys().copied().collect::<Vec<_>>() {
             let replica = self.replica(machine);
             if replica.is_running && (is_due || !replica.was_ready) && world.is_ready(machine) {
                 replica.was_ready = true;

@@ -81,7 +81,7 @@ impl Platform<'_> {
                 downtime_secs,
                 is_replaced,
             } => self.crash(cluster, Duration::from_secs(downtime_secs), is_replaced),
-            Step::Shutdown(stop, pace) => self.shut_down(cluster, stop, pace),
+            Step::Shutdown(how, pace) => self.shut_down(cluster, how, pace),
             Step::PowerFailure => {
                 self.kill(&self.all_members(), World::power_off);
                 self.cold_start(self.all_members(), Pace::TOGETHER);
@@ -130,7 +130,9 @@ impl Platform<'_> {
                 self.start_new(cluster, &new[..=done], starting, &old[done + 1..]);
                 self.await_deploy(cluster, &new[..=done]);
             } else {
-                starting.iter().for_each(|it| self.create(cluster, it));
+                for machine in starting {
+                    self.create(cluster, machine);
+                }
                 self.start_new(cluster, &new[..done + batch], starting, &old[done..]);
                 if strategy == Strategy::Hasty {
                     self.await_successor(cluster, stopping, starting);
@@ -161,7 +163,7 @@ impl Platform<'_> {
                 }
             }
         }
-        next.iter().for_each(|it| self.start(it));
+        self.start_all(next);
     }
 
     fn await_deploy(&mut self, cluster: usize, new: &[Machine]) {
@@ -206,7 +208,7 @@ impl Platform<'_> {
             .chain(ready.map(|it| vec![*it]))
         {
             self.stop(&batch);
-            batch.iter().for_each(|it| self.start(it));
+            self.start_all(&batch);
             self.await_ready(cluster);
         }
     }
@@ -342,7 +344,7 @@ impl Platform<'_> {
         let restarted = [(sides.0, restarts[0]), (sides.1, restarts[1])].map(restarted);
         let restarted = restarted.concat();
         self.kill(&restarted, World::crash);
-        restarted.iter().for_each(|it| self.start(it));
+        self.start_all(&restarted);
         self.halts(cluster);
         self.checker.write(self.world, cluster);
         self.run_for(PROBE_ROUNDS);

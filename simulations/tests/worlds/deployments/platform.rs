@@ -176,6 +176,12 @@ impl<'a> Platform<'a> {
         self.world.boot(machine);
     }
 
+    pub(super) fn start_all(&mut self, machines: &[Machine]) {
+        for machine in machines {
+            self.start(machine);
+        }
+    }
+
     /// Stops nodes gracefully, all at once.
     pub(super) fn stop(&mut self, machines: &[Machine]) {
         for machine in machines {
@@ -259,8 +265,9 @@ impl<'a> Platform<'a> {
             self.nodes.get_mut(machine).unwrap().restart_at = None;
             self.world.boot(machine);
         }
-        let seed_machines = (0..self.clusters.len()).map(|it| self.seed_machines(it));
-        (self.checker).observe(self.world, &Vec::from_iter(seed_machines));
+        let clusters = 0..self.clusters.len();
+        let seed_machines: Vec<_> = clusters.map(|it| self.seed_machines(it)).collect();
+        self.checker.observe(self.world, &seed_machines);
     }
 
     /// Brings DNS records and load balancers up to date. Both include nodes that are not ready.

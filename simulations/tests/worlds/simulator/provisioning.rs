@@ -91,7 +91,7 @@ fn a_node_takes_its_name_and_its_disk_to_another_machine() {
         for machine in ["a", "b"] {
             let own = vec![world.address(machine).to_string()];
             world.configure(machine, |it| {
-                (it.name, it.seeds) = (Some("game".into()), own)
+                (it.name, it.seeds) = (Some("game".into()), own);
             });
         }
         world.start("a");
