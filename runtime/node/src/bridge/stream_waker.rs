@@ -54,8 +54,9 @@ impl StreamWaker {
 
     pub(crate) fn poll(&self, task: &Context<'_>) -> Poll<Result<(), Error>> {
         self.stream.task.register(task.waker());
-        let _turn = self.stream.enter(State::Idle);
+        // A turn begins and ends under this lock, so none is left open after another thread's `poll_now`.
         let mut work = self.work.lock();
+        let _turn = self.stream.enter(State::Idle);
         let Some(running) = &mut *work else {
             return Poll::Pending;
         };
@@ -78,9 +79,10 @@ impl WokenStream {
         let Some(work) = self.work.upgrade() else {
             return;
         };
+        let mut work = work.lock();
         let (_runtime, _turn) = (self.runtime.enter(), self.enter(State::Idle));
         // The caller's task may have used up its cooperative budget.
-        if let Some(work) = &mut *work.lock()
+        if let Some(work) = &mut *work
             && let Poll::Ready(result) =
                 unconstrained(&mut *work).poll_unpin(&mut Context::from_waker(&self.waker()))
         {
