@@ -487,7 +487,7 @@ mod tests {
             ("limits.grace", |c| c.limits.grace = Duration::from_secs(5)),
             ("limits.cluster_size", |c| c.limits.cluster_size = 3),
             ("limits.home_requires", |c| {
-                c.limits.home_requires = HomeRequires::Majority
+                c.limits.home_requires = HomeRequires::Majority;
             }),
             ("name", |c| c.name = Some("with space".into())),
             ("name", |c| c.name = Some(String::new())),

@@ -109,9 +109,7 @@ impl fmt::Display for LeaveReport {
             .iter()
             .skip(1)
             .try_for_each(|node| write!(f, ", {node}"))?;
-        if let DataOutcome::Saved { path } = data {
-            return write!(f, "; the data is saved in {}", path.display());
-        }
+        // The saved file does not help if one of those members is still running.
         if confirmed.is_empty() && !unconfirmed.is_empty() && *unheard_writes > 0 {
             write!(
                 f,
@@ -119,10 +117,11 @@ impl fmt::Display for LeaveReport {
                  confirmed them"
             )?;
         }
-        if let DataOutcome::Lost { reason } = data {
-            write!(f, "; {reason}")?;
+        match data {
+            DataOutcome::Saved { path } => write!(f, "; the data is saved in {}", path.display()),
+            DataOutcome::Lost { reason } => write!(f, "; {reason}"),
+            DataOutcome::Safe | DataOutcome::Discarded => Ok(()),
         }
-        Ok(())
     }
 }
 
