@@ -18,10 +18,11 @@ use tokio::time::{MissedTickBehavior, interval, sleep_until};
 use tracing::{error, info, warn};
 
 use crate::config::ClusterConfig;
-use crate::core::{Core, LeaveOutcome, OtherCluster, SeedCensus};
+use crate::core::{Core, LeaveOutcome, OtherCluster};
 use crate::counters::ClusterStats;
 use crate::error::{IncompatibleNode, StartError};
 use crate::event::ClusterEvent;
+use crate::founding_obstacle::SeedCensus;
 use crate::gossip::{FallbackMessage, Gossip, LiveWatch, StrangerMessage};
 use crate::link::Link;
 use crate::net::client_admission::Client;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use crate::core::FoundingObstacle;
+use crate::founding_obstacle::FoundingObstacle;
 use crate::link::{Class, Link};
 use crate::primitives::id::Origin;
 use crate::primitives::identity::StoredIdentity;

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 const LAYERS: [(&str, &str); 7] = [
     (
         "cluster",
-        "primitives keyring config link event error counters core network encryption gossip net \
-         cluster platform",
+        "primitives keyring config link founding_obstacle event error counters core network \
+         encryption gossip net cluster platform",
     ),
     (
         "presence-actor",

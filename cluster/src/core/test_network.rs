@@ -7,9 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::fixtures::no_answer;
-use super::{Core, FoundingObstacle, Output};
+use super::{Core, Output};
 use crate::config::ClusterConfig;
 use crate::event::ClusterEvent;
+use crate::founding_obstacle::FoundingObstacle;
 use crate::link::handshake::{Hello, HelloReply, Intent, PROTOCOL_MAX};
 use crate::primitives::clock::WallMs;
 use crate::primitives::id::NodeId;

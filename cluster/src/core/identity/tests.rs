@@ -1,6 +1,6 @@
 use super::*;
-use crate::core::FoundingObstacle;
 use crate::core::test_network::{BALANCER, TestNetwork, addr, config};
+use crate::founding_obstacle::FoundingObstacle;
 use crate::primitives::id::NodeId;
 
 const MINUTE: Duration = Duration::from_mins(1);

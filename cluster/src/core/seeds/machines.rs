@@ -10,35 +10,12 @@ use std::net::{IpAddr, SocketAddr};
 use super::streak::Streak;
 use super::{ProbeOutcome, Seed};
 use crate::core::Core;
+use crate::founding_obstacle::SeedCensus;
 use crate::link::Link;
 use crate::primitives::addr::canonical;
 use crate::primitives::member::Member;
 use crate::primitives::ports;
 use crate::primitives::seed_digest::SeedDigest;
-
-/// How many of the seeds' machines are present, that is, run this node or a linked one at a seed's
-/// port.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct SeedCensus {
-    /// How many are present.
-    pub present: usize,
-    /// The address or name of each of the others, and why it is not present.
-    pub missing: Vec<(String, String)>,
-    /// A host name among the seeds that has listed this node only since it became ready.
-    pub late_name: Option<String>,
-}
-
-impl SeedCensus {
-    /// How many machines the seeds name.
-    pub fn machines(&self) -> usize {
-        self.present + self.missing.len()
-    }
-
-    /// Whether more than half are present, or there are no seeds.
-    pub fn has_majority(&self) -> bool {
-        self.missing.is_empty() || self.present > self.missing.len()
-    }
-}
 
 /// What a node knows about the addresses of one seed.
 #[derive(Debug, Default)]

@@ -25,7 +25,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use self::machines::Resolution;
-pub use self::machines::SeedCensus;
 use super::dialing::{DialPurpose, DialResult};
 use super::seed_addrs::{SeedAddrs, Selection};
 use super::{Core, Output, Phase, Timer};

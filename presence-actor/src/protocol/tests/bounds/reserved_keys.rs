@@ -12,7 +12,7 @@ use crate::types::reserved_keys::{RestoreClass, all_rows, is_protected};
 
 const NOW: WallMs = WallMs(1_000_000);
 
-const PROTECTED: [&str; 21] = [
+const PROTECTED: [&str; 22] = [
     "headcount:absent:1",
     "headcount:actor:1",
     "headcount:config:1",
@@ -21,6 +21,7 @@ const PROTECTED: [&str; 21] = [
     "headcount:epochs:1",
     "headcount:failed:1",
     "headcount:hosts:1",
+    "headcount:identity:1",
     "headcount:kicks:1",
     "headcount:lease",
     "headcount:leases:1",
