@@ -325,9 +325,11 @@ pub(crate) enum Frame {
     Files(Box<FileReport>),
 }
 
-/// The unused files in the directories of a starting node, by the names of their nodes.
+/// A starting node's own file, and the unused files in its directories by the names of their nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FileReport {
+    /// Whether it has started from a file of a cluster, and not from an empty directory.
+    pub(crate) has_own_file: bool,
     /// Those that it has yet to read.
     pub(crate) unmerged: BTreeSet<NodeId>,
     pub(crate) merged: BTreeSet<NodeId>,

@@ -4,11 +4,12 @@
 //! that leaves gracefully is its *stop record*, which names those that were still running. Starting
 //! nodes exchange their data first, so each judges all of their files together:
 //!
-//! 1. A file is old if the nodes that outlasted its node are all absent.
+//! 1. A file is old if the nodes that outlasted its node are all absent, or have started with an
+//!    empty directory.
 //! 2. Otherwise the file of a node that left last is enough.
 //! 3. Otherwise the nodes have crashed, and more than half of them must be back.
 //!
-//! Invariant: nodes that are all back never wait.
+//! Invariant: nodes that are all back with their files never wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -47,7 +48,7 @@ impl FileWait {
             that they lack";
         match self {
             Self::Outlasted(nodes) => format!(
-                "Start {}, with its `data_dir`. {IF_LOST}",
+                "Start {}, with its `data_dir`. If it is running, check that path and its volume. {IF_LOST}",
                 list(nodes, " or ")
             ),
             Self::Minority { absent, needed } => {
@@ -125,14 +126,20 @@ impl State {
 
     /// Applies the rule to this node, its peers, and the unused files that they have merged.
     pub(super) fn find_old_files(&self) -> Option<FileWait> {
-        judge(&self.persistent_nodes(), &self.present_nodes())
+        let (present, empty) = (self.present_nodes(), self.nodes_without_files());
+        judge(&self.persistent_nodes(), &present, &empty)
     }
 }
 
-fn judge(registry: &Registry, present: &BTreeSet<&NodeId>) -> Option<FileWait> {
+/// `empty` are those of the present nodes that lack their files.
+fn judge(
+    registry: &Registry,
+    present: &BTreeSet<&NodeId>,
+    empty: &BTreeSet<&NodeId>,
+) -> Option<FileWait> {
     let absent = registry.keys().filter(|node| !present.contains(node));
     let absent: Vec<NodeId> = absent.cloned().collect();
-    if absent.is_empty() {
+    if absent.is_empty() && empty.is_empty() {
         return None;
     }
     let mut has_last = false;
@@ -143,7 +150,11 @@ fn judge(registry: &Registry, present: &BTreeSet<&NodeId>) -> Option<FileWait> {
         // The files have all writes of a node whose record they have, or that has handed over.
         let is_later = |other: &&NodeId| registry.get(other).is_some_and(Option::is_none);
         let later: Vec<NodeId> = running.iter().filter(is_later).cloned().collect();
-        if !later.is_empty() && later.iter().all(|it| !present.contains(it)) {
+        if !later.is_empty()
+            && later
+                .iter()
+                .all(|it| !present.contains(it) || empty.contains(it))
+        {
             return Some(FileWait::Outlasted(later));
         }
         // Of nodes that left together, only one may start alone, or each could do so in turn.
@@ -155,7 +166,7 @@ fn judge(registry: &Registry, present: &BTreeSet<&NodeId>) -> Option<FileWait> {
         has_last |= later.is_empty() && !running.iter().any(yields_to);
     }
     let needed = (registry.len() / 2 + 1).saturating_sub(registry.len() - absent.len());
-    (!has_last && needed > 0).then_some(FileWait::Minority { absent, needed })
+    (!has_last && needed > 0 && !absent.is_empty()).then_some(FileWait::Minority { absent, needed })
 }
 
 #[cfg(test)]
@@ -170,15 +181,21 @@ mod tests {
             .map(|it| NodeId::new(it.to_string()).unwrap())
     }
 
-    /// `a:bc` is a node that left while `b` and `c` were running.
+    /// `a:bc` is a node that left while `b` and `c` were running. A present node in upper case has no file.
     fn verdict(registry: &str, present: &str) -> Option<FileWait> {
         let entry = |text: &str| {
             let record = text.split_once(':').map(|(_, it)| names(it).collect());
             (names(text).next().unwrap(), record)
         };
-        let present: Vec<NodeId> = names(present).collect();
+        let empty = present.replace(char::is_lowercase, "").to_lowercase();
+        let empty: Vec<NodeId> = names(&empty).collect();
+        let present: Vec<NodeId> = names(&present.to_lowercase()).collect();
         let registry = registry.split_whitespace().map(entry).collect();
-        judge(&registry, &present.iter().collect())
+        judge(
+            &registry,
+            &present.iter().collect(),
+            &empty.iter().collect(),
+        )
     }
 
     #[test]
@@ -193,6 +210,13 @@ mod tests {
             ("a single node", "a", "a", None),
             ("the first to leave", "a:bc b c", "a", outlasted("bc")),
             ("all but the last", "b:c c", "ab", outlasted("c")),
+            (
+                "the last, without its file",
+                "a:c b:c c",
+                "abC",
+                outlasted("c"),
+            ),
+            ("the first, without its file", "a:c b:c c", "Abc", None),
             ("a majority that is old", "a:c b:c c", "ab", outlasted("c")),
             ("the last, after earlier crashes", "a b c:", "c", None),
             ("one of a crash of all", "a b c", "a", minority(1, "bc")),

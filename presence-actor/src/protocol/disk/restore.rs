@@ -114,6 +114,7 @@ impl Restore {
             .iter()
             .all(|peer| self.state.origins.is_gone(*peer));
         self.state.disk.loaded_at = (self.state.keyspace.ledger.entries() > 0).then_some(self.now);
+        self.state.disk.unused.report.has_own_file = self.state.has_persistence();
         self.switch_writer(me.origin());
         let mut state = self.state;
         state.begin_membership(me);

@@ -71,7 +71,7 @@ pub(super) struct UnusedFiles {
     has_merged_data: bool,
     /// The nodes whose registration ends when this one is ready.
     replaced: Vec<NodeId>,
-    report: FileReport,
+    pub(super) report: FileReport,
     reports: BTreeMap<Origin, FileReport>,
     wait: Option<FileWait>,
 }
@@ -280,6 +280,16 @@ impl State {
         let reports = self.file_reports().map(|(_, report)| report);
         let merged = (reports.chain([&self.disk.unused.report])).flat_map(|it| &it.merged);
         peers.chain(&self.node).chain(merged).collect()
+    }
+
+    /// Those of the [present nodes](Self::present_nodes) that have started without their files.
+    pub(super) fn nodes_without_files(&self) -> BTreeSet<&NodeId> {
+        let own = (self.node.iter()).map(|node| (node, &self.disk.unused.report));
+        let mut nodes = self.present_nodes();
+        for (node, report) in self.file_reports().chain(own) {
+            nodes.retain(|it| !(report.has_own_file && *it == node || report.merged.contains(it)));
+        }
+        nodes
     }
 
     fn file_reports(&self) -> impl Iterator<Item = (&NodeId, &FileReport)> {

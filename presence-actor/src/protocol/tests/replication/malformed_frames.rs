@@ -206,6 +206,7 @@ fn rare_frames() -> Vec<Frame> {
         Frame::LeaveAck,
         Frame::DiskFull(true),
         Frame::Files(Box::new(wire::FileReport {
+            has_own_file: true,
             unmerged: ["a".parse().unwrap()].into(),
             merged: ["b".parse().unwrap()].into(),
             retired_voters: ["b".parse().unwrap()].into(),
