@@ -72,8 +72,8 @@ pub struct ClusterConfig {
     /// Whether a node without seeds first listens for a running cluster, which contacts it if it was
     /// that cluster's seed. Default false.
     pub listens_before_start: bool,
-    /// The identity in the node's data file. Default: none.
-    pub stored_identity: StoredIdentity,
+    /// The identity in the node's data file, if it has one. Default: none.
+    pub stored_identity: Option<StoredIdentity>,
     /// The expected number of nodes. Default 0: unknown.
     pub cluster_size: usize,
     /// The nodes of which more than half must stay usable as home nodes when links break. Default:
@@ -126,7 +126,7 @@ impl ClusterConfig {
             join_timeout: Duration::from_secs(10),
             require_join: false,
             listens_before_start: false,
-            stored_identity: StoredIdentity::default(),
+            stored_identity: None,
             cluster_size: 0,
             voters: BTreeSet::new(),
             zone: None,

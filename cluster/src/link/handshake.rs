@@ -98,11 +98,38 @@ pub struct Affiliation {
     pub identity: ClusterIdentity,
     /// Its seeds.
     pub seeds: SeedDigest,
-    /// Whether its data file was written with other seeds. The new ones may be those of another
-    /// cluster, so they justify no merge.
-    pub has_new_seeds: bool,
+    /// What its data file means for a merge.
+    pub file: FileStatus,
     /// Whether most of its seeds lead to new nodes with other seeds, which should then accept it.
     pub insists: bool,
+}
+
+/// What a node's data file means for a merge that no operator has asked for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FileStatus {
+    /// It has none.
+    #[default]
+    Absent,
+    /// The file is that of the cluster with which the node runs.
+    InUse,
+    /// The node has started from it, and has yet to meet its cluster. If a running cluster has other
+    /// files, one of the two has the wrong directory.
+    Loaded,
+    /// The same, and the file was written with other seeds. The new ones may be those of another
+    /// cluster.
+    LoadedWithNewSeeds,
+}
+
+impl FileStatus {
+    /// Whether the clusters of two such nodes may be halves of one.
+    pub fn allows_merge_with(self, other: Self) -> bool {
+        let allows = |own: Self, other: Self| match own {
+            Self::Absent | Self::InUse => true,
+            Self::Loaded => other == Self::Absent,
+            Self::LoadedWithNewSeeds => false,
+        };
+        allows(self, other) && allows(other, self)
+    }
 }
 
 /// A notice that the sender no longer accepts an incarnation, because it is Gone or a higher one of

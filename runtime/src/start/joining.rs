@@ -125,7 +125,7 @@ impl JoinConfig {
         let file = persistence::read(storage, &bound.config, &mut restore).await?;
         let copies = CopiesFile::load(copies, &bound.config, &file.budget).await?;
         let mut consensus = ConsensusFile::load(consensus, &bound.config, &file.budget).await?;
-        bound.config.stored_identity = restore.identity();
+        bound.config.stored_identity = Some(restore.identity());
         let (cluster, events) = Cluster::join(bound).await?;
         let log = consensus.take_stored();
         let (driver, sources) = Driver::restore(&cluster.me(), restore, log, now, cluster.clock());

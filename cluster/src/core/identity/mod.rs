@@ -13,7 +13,8 @@
 //!   seeds and the names of former members, as after a restart of all seeds. Names alone show
 //!   nothing, because a copy of a deployment has them too.
 //!
-//! A seed whose address was reused leads only one way, and to a node with other seeds.
+//! A seed whose address was reused leads only one way, and to a node with other seeds. A node that
+//! starts from another cluster's [file](FileStatus) causes no merge.
 
 #[cfg(test)]
 mod tests;
@@ -30,7 +31,7 @@ use crate::config::ClusterConfig;
 use crate::event::ClusterEvent;
 use crate::link::Link;
 use crate::link::frame::ControlFrame;
-use crate::link::handshake::{Affiliation, Hello};
+use crate::link::handshake::{Affiliation, FileStatus, Hello};
 use crate::primitives::id::Origin;
 use crate::primitives::identity::{ClusterId, ClusterIdentity, StoredIdentity};
 use crate::primitives::member::Member;
@@ -72,8 +73,7 @@ impl std::fmt::Display for OtherCluster {
 #[derive(Debug)]
 pub(super) struct Identity {
     own: ClusterIdentity,
-    /// See [`Affiliation::has_new_seeds`].
-    has_new_seeds: bool,
+    file: FileStatus,
     /// See [`Affiliation::insists`].
     insists: bool,
     contacts: BTreeMap<Origin, Contact>,
@@ -109,13 +109,24 @@ pub(super) enum Screening {
 
 impl Identity {
     pub(super) fn new(config: &ClusterConfig) -> Self {
-        let stored = &config.stored_identity;
+        let stored = config.stored_identity.as_ref();
+        let file = match stored {
+            None => FileStatus::Absent,
+            Some(it) if it.identity.is_empty() => FileStatus::InUse,
+            Some(it) if it.seed_lists.contains(&hash_list(&config.seeds)) => FileStatus::Loaded,
+            Some(_) => FileStatus::LoadedWithNewSeeds,
+        };
         Self {
-            own: stored.identity.clone(),
-            has_new_seeds: !stored.identity.is_empty()
-                && !stored.seed_lists.contains(&hash_list(&config.seeds)),
+            own: stored.map(|it| it.identity.clone()).unwrap_or_default(),
+            file,
             insists: false,
             contacts: BTreeMap::new(),
+        }
+    }
+
+    fn confirm_file(&mut self) {
+        if self.file != FileStatus::Absent {
+            self.file = FileStatus::InUse;
         }
     }
 
@@ -175,7 +186,7 @@ impl Core {
     pub fn merge(&mut self, id: ClusterId) {
         if self.mergeable_ids().contains(&id) {
             warn!(node = %self.me.node, "this node was instructed to merge with the cluster {id}");
-            self.identity.has_new_seeds = false;
+            self.identity.confirm_file();
             self.absorb(&ClusterIdentity::from_iter([id]));
             self.probe_early();
         }
@@ -190,7 +201,10 @@ impl Core {
             info!(node = %self.me.node, "this node has founded the cluster {id}");
             self.absorb(&ClusterIdentity::from_iter([id]));
         }
-        self.identity.has_new_seeds &= !self.identity.contacts.is_empty();
+        // After `PROCEED` beside the other cluster, the doubt remains.
+        if self.possible_cluster().is_none() {
+            self.identity.confirm_file();
+        }
         self.report_identity();
     }
 
@@ -204,7 +218,7 @@ impl Core {
         Affiliation {
             identity: self.identity.own.clone(),
             seeds: self.seed_digest(),
-            has_new_seeds: self.identity.has_new_seeds,
+            file: self.identity.file,
             insists: self.identity.insists,
         }
     }
@@ -356,7 +370,7 @@ impl Core {
 
     /// Returns whether there was a cluster to merge with.
     fn merge_with_other_half(&mut self) -> bool {
-        if self.identity.own.is_empty() || self.identity.has_new_seeds {
+        if self.identity.own.is_empty() {
             return false;
         }
         let mut identities = self.met_identities().into_iter();
@@ -370,7 +384,7 @@ impl Core {
     fn is_other_half(&self, identity: &ClusterIdentity) -> bool {
         let is_candidate = |it: &Contact| {
             it.affiliation.identity.matches(identity)
-                && !it.affiliation.has_new_seeds
+                && self.identity.file.allows_merge_with(it.affiliation.file)
                 && self.shares_seeds(&it.member, &it.affiliation)
         };
         let is_recent = |at: Duration| self.now < at + CONTACT_TTL;
@@ -422,7 +436,8 @@ impl Core {
     /// Seeds that may lead to the wrong cluster are not stored, so that a restart does not merge.
     fn report_identity(&mut self) {
         if self.phase == Phase::Running {
-            let seeds = (!self.identity.has_new_seeds).then(|| hash_list(&self.config.seeds));
+            let are_trusted = self.identity.file != FileStatus::LoadedWithNewSeeds;
+            let seeds = are_trusted.then(|| hash_list(&self.config.seeds));
             self.emit(ClusterEvent::Identified(StoredIdentity {
                 identity: self.identity.own.clone(),
                 seed_lists: seeds.into_iter().collect(),

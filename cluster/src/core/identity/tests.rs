@@ -22,10 +22,10 @@ fn with_reused_address(network: &mut TestNetwork) -> (ClusterId, ClusterId) {
 
 /// The settings of a node whose file was written in this cluster, with these seeds.
 fn with_file(mut config: ClusterConfig, id: ClusterId, old_seeds: &[u8]) -> ClusterConfig {
-    config.stored_identity = StoredIdentity {
+    config.stored_identity = Some(StoredIdentity {
         identity: ClusterIdentity::from_iter([id]),
         seed_lists: [hash_list(&self::config(0, old_seeds).seeds)].into(),
-    };
+    });
     config
 }
 
@@ -243,6 +243,29 @@ fn a_file_of_another_cluster_merges_by_itself_only_if_its_seeds_are_unchanged() 
             assert_eq!(network.id(3), Some(stored), "PROCEED must not merge");
         }
     }
+}
+
+/// All nodes were started with the wrong directory, and the first is then corrected.
+#[test]
+fn a_file_does_not_merge_with_a_running_cluster_that_has_other_files() {
+    let mut network = TestNetwork::default();
+    for host in [1, 2] {
+        let mut config = config(host, &[1, 2, 3]);
+        config.stored_identity = Some(StoredIdentity::default());
+        network.start(host, config);
+    }
+    network.run(MINUTE);
+    network.make_ready(1);
+    network.make_ready(2);
+    let (running, stored) = (network.id(1), "1".parse().unwrap());
+    network.start(3, with_file(config(3, &[1, 2, 3]), stored, &[1, 2, 3]));
+    network.run(MINUTE);
+    assert_eq!([1, 3].map(|it| network.id(it)), [running, Some(stored)]);
+    let obstacle = &network.obstacles[&3];
+    assert!(matches!(
+        obstacle,
+        Some(FoundingObstacle::OtherCluster { .. })
+    ));
 }
 
 #[test]
