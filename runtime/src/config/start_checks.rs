@@ -28,6 +28,15 @@ impl Config {
                 interface,
             });
         }
+        // Another loopback address may be that of a proxy.
+        if self.listen == Self::default().listen && !cluster.advertise.ip().is_loopback() {
+            let given = format!(
+                "{}, but the node listens only on loopback",
+                cluster.advertise
+            );
+            let allowed = "set together with `listen`, such as \"0.0.0.0:7946\"";
+            return Err(ConfigError::bad_value("advertise", given, allowed));
+        }
         let changed = discarded_settings(self, &Self::default());
         let void = (changed.into_iter()).find_map(|key| Some((key, self.missing_for(key)?)));
         void.map_or(Ok(()), |(key, missing)| {
@@ -82,7 +91,7 @@ mod tests {
             "listen = '[2001:db8::1]:7946-7955'",
             "listen = '0.0.0.0:7946'\nadvertise = '127.0.0.1'",
             "listen = '[::]:0'\nadvertise = '::1'",
-            "advertise = '192.0.2.1'",
+            "listen = '127.0.0.1:7000'\nadvertise = '192.0.2.1'",
         ] {
             for further in ["", "require_key = true", "key_mode = 'accept'"] {
                 let refused = check(&format!("{addresses}\n{further}"));
@@ -99,6 +108,15 @@ mod tests {
                 check(&format!("{addresses}\n{further}")).unwrap();
             }
         }
+    }
+
+    #[test]
+    fn a_network_address_is_not_advertised_without_listen() {
+        let error = check(&format!("advertise = '192.0.2.1'\n{KEYS}")).unwrap_err();
+        assert!(
+            error.to_string().contains("together with `listen`"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -29,7 +29,15 @@ pub(super) fn check(node: &Node) -> Vec<Finding> {
         findings.extend(check_seeds(node).or_else(|| check_cold_start(node)));
     }
     for peer in node.member_details() {
-        findings.extend(check_link(&peer));
+        // Whatever is wrong with such a link has this cause.
+        if peer.state == MemberState::Up && peer.member.addr == node.me().addr {
+            findings.push(Finding::problem(
+                format!("several nodes advertise {}", peer.member.addr),
+                "Give each node its own address in `advertise`.",
+            ));
+        } else {
+            findings.extend(check_link(&peer));
+        }
         if let Some(ms) = peer
             .clock_ahead_ms
             .filter(|it| it.unsigned_abs() > MAX_CLOCK_SKEW_MS)
