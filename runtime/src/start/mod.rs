@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use headcount_cluster::platform::executor;
 use headcount_cluster::platform::open_files::{self, NODE_FILES};
 use headcount_cluster::platform::spawner::Spawner;
 use headcount_cluster::primitives::clock::ExactClock;
@@ -58,8 +59,9 @@ impl NodeBuilder {
     /// Starts the node on its own thread. Returns once the node is listening and has contacted its
     /// seeds once. Use [`Node::ready`] to wait until it has caught up with the cluster.
     ///
-    /// A node with a fixed port and no seeds first listens for a running cluster of an incompatible
-    /// release: by default for 0.3 seconds on loopback, and otherwise for up to three.
+    /// A node with a fixed port and no seeds first listens for a running cluster: by default for
+    /// 0.3 seconds on loopback, and otherwise for up to three. If it is alone and waits for no other
+    /// node, it is ready when this returns.
     ///
     /// In a simulation, it returns the node of the simulated machine instead.
     ///
@@ -71,12 +73,17 @@ impl NodeBuilder {
             return simulated;
         }
         let resp = self.config.resp.listen.clone();
+        let has_seeds = !self.config.seeds.is_empty();
         let ports = OwnPorts::register(&self.config);
         let started = self.spawn_thread(Arc::clone(&ports))?.await;
-        started
+        let node = started
             .unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
             .inspect(|node| ports.add_chosen(node))
-            .map_err(|error| ports.explain(error, resp.as_deref()))
+            .map_err(|error| ports.explain(error, resp.as_deref()))?;
+        if !has_seeds {
+            Box::pin(await_lone_founding(&node)).await;
+        }
+        Ok(node)
     }
 
     /// This is not `async`, because every crate that awaited it would compile the main loop again.
@@ -161,6 +168,18 @@ impl NodeBuilder {
             .await
             .unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
     }
+}
+
+/// Waits until a node without seeds is ready, unless that depends on other nodes. Otherwise a
+/// synchronous call right after the start would succeed or fail by chance.
+async fn await_lone_founding(node: &Node) {
+    const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+    let is_lone = || node.startup_wait().is_none() && node.member_details().is_empty();
+    while is_lone()
+        && executor::timeout(CHECK_INTERVAL, node.ready())
+            .await
+            .is_err()
+    {}
 }
 
 /// Waits until the clock has ticked, so that this node is younger than every node that was started
