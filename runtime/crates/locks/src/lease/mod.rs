@@ -134,8 +134,13 @@ impl Leases {
     /// first.
     pub async fn wait_until_ready(&self) -> bool {
         let mut backoff = RETRY_BACKOFF;
-        while !self.leaving.is_cancelled() && (!self.store.is_ready() || self.store.holds_calls()) {
+        while !self.leaving.is_cancelled() && !self.store.is_ready() {
             sleep(backoff.next_span()).await;
+        }
+        // The application's calls follow a moment later, which is worth no further backoff.
+        while !self.leaving.is_cancelled() && self.store.holds_calls() {
+            let opened = self.store.wait_for_ready();
+            drop(self.leaving.run_until_cancelled(opened).await);
         }
         !self.leaving.is_cancelled()
     }
