@@ -27,7 +27,8 @@ const CASES: [&str; 13] = [
 ];
 
 /// Errors that a command alone cannot trigger, and the files that test them instead.
-const TESTED_ELSEWHERE: [(&str, &str); 14] = [
+const TESTED_ELSEWHERE: [(&str, &str); 15] = [
+    ("DataLost", include_str!("../nodes/stopping.rs")),
     (
         "DiskFull",
         include_str!("../../../simulations/tests/worlds/redis_clients/full_volumes.rs"),

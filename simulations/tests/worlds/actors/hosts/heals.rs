@@ -7,16 +7,28 @@ use headcount_simulations::{Simulation, World, seeds};
 use crate::actors::guild::{GUILDS, Order, cluster, expect_gold, guilds, heal, order_all};
 use crate::actors::saves::confirmed_saves::confirmed_gold;
 use crate::inspect::{run_command, secs};
+use crate::startup::start_without_absent_nodes;
+
+/// Starts these nodes with the first three machines as seeds, and makes them found a cluster even if
+/// they reach too few of those.
+fn boot_without_the_others(world: &mut World, nodes: &[&str]) {
+    for node in nodes {
+        // A configured node keeps the seeds that have not started yet.
+        world.configure(node, |_| ());
+    }
+    for node in &nodes[1..] {
+        world.boot(node);
+    }
+    start_without_absent_nodes(world, nodes[0]);
+    world.until("they are ready", secs(20), |world| {
+        nodes.iter().all(|it| world.is_ready(it))
+    });
+}
 
 /// Runs a scenario in which these nodes have started, and each guild has one gold.
 fn run(simulation: Simulation, nodes: &[&str], scenario: impl FnOnce(&mut World) + Send) {
     simulation.tick(secs(1) / 25).fail_on_panics().run(|world| {
-        for node in nodes {
-            world.boot(node);
-        }
-        world.until("they are ready", secs(20), |world| {
-            nodes.iter().all(|it| world.is_ready(it))
-        });
+        boot_without_the_others(world, nodes);
         world.run_for(secs(2));
         expect_gold(world, nodes[0], &Order::AddAndWait(1), 1);
         scenario(world);
@@ -65,10 +77,8 @@ fn blank_actors_never_replace_those_with_a_history() {
     for (early, late) in [("n0", &["n1"][..]), ("n1", &["n0"]), ("n2", &["n0", "n1"])] {
         run(cluster::<false>(1, 3), &[early], |world| {
             world.partition(&[early], late);
-            for node in late {
-                world.boot(node);
-            }
-            world.run_for(secs(15));
+            boot_without_the_others(world, late);
+            world.run_for(secs(5));
             expect_gold(world, late[0], &Order::AddAndWait(0), 0);
             if let [_, second] = late {
                 world.leave(second);
@@ -87,8 +97,8 @@ fn of_two_nodes_that_have_both_created_an_actor_the_older_wins() {
     for (early, late) in [("n0", "n1"), ("n1", "n0")] {
         run(cluster::<false>(1, 2), &[early], |world| {
             world.partition(&[early], &[late]);
-            world.boot(late);
-            world.run_for(secs(15));
+            boot_without_the_others(world, &[late]);
+            world.run_for(secs(5));
             expect_gold(world, late, &Order::AddAndWait(7), 7);
             heal(world);
             expect_gold(world, late, &Order::Read, 1);
@@ -101,8 +111,8 @@ fn a_late_server_loses_to_a_node_that_takes_it_for_the_other_side() {
     run(cluster::<false>(1, 2), &["n0", "n1"], |world| {
         world.power_off("n0");
         world.partition(&["n0"], &["n1"]);
-        world.boot("n0");
-        world.run_for(secs(15));
+        boot_without_the_others(world, &["n0"]);
+        world.run_for(secs(5));
         // Unlike the claims that `n1` has taken over, those of `n0` are not doubtful.
         expect_gold(world, "n0", &Order::AddAndWait(7), 7);
         heal(world);

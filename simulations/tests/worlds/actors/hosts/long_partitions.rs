@@ -18,6 +18,7 @@ use crate::actors::guild::{
 };
 use crate::inspect::{run_command, secs};
 use crate::seeds::seeds_with;
+use crate::startup::start_without_absent_nodes;
 use crate::tasks::spawn;
 
 const GRACE_SECONDS: u64 = 10;
@@ -358,7 +359,7 @@ fn a_node_that_restarts_behind_a_partition_replaces_no_actor() {
         run(simulation, 3, |world| {
             world.leave("n2");
             world.partition(&["n2"], &NODES[..2]);
-            world.start("n2");
+            start_without_absent_nodes(world, "n2");
             expect_gold(world, "n0", &Order::AddAndWait(100), 101);
             world.run_for(secs(if has_disks { 62 } else { 1 }));
             expect_gold(world, "n2", &Order::AddAndWait(7), 7 + u64::from(has_disks));
@@ -382,7 +383,7 @@ fn a_node_that_restarts_behind_a_partition_costs_the_others_no_lock() {
             let before = origins(world);
             world.leave("n2");
             world.partition(&["n2"], &NODES[..2]);
-            world.start("n2");
+            start_without_absent_nodes(world, "n2");
             world.run_for(secs(3 * GRACE_SECONDS));
             heal(world);
             assert!(
