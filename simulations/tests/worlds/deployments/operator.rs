@@ -112,6 +112,10 @@ impl Platform<'_> {
         let listed = self.first_listed(&new);
         if strategy == Strategy::Rolling && old.len() == 1 {
             self.clusters[cluster].listed.clear();
+        } else if new != old {
+            // The list may predate some nodes, and must lead to one that is still running.
+            let running = self.first_listed(&old);
+            self.clusters[cluster].listed.extend(running);
         }
         self.clusters[cluster].listed.extend(&listed);
         self.clusters[cluster].fault = fault;
