@@ -1,6 +1,6 @@
 //! Two clusters with the same name, and what their operator sees.
 
-use crate::process::{Node, Plan, program, state_of};
+use crate::process::{Node, Plan, plans, program, state_of};
 use crate::wait::blocking_until;
 
 const QUICK: &[&str] = &["--join-timeout", "500ms"];
@@ -67,6 +67,32 @@ fn a_data_file_joins_no_other_cluster_through_changed_seeds() {
     assert!(merge.output().unwrap().status.success());
     staging.ready();
     production.eventually_shows("SMEMBERS players", &["\"tester\""]);
+}
+
+#[test]
+fn the_last_node_to_stop_does_not_count_as_back_with_the_wrong_directory() {
+    let directories = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let [first, last, wrong] = directories.each_ref().map(|it| it.path().to_str().unwrap());
+    let [a, b] = plans(["a", "b"]);
+    let a = a.flags(&["--data-dir", first]);
+    let with_directory = |path| b.clone().flags(&["--data-dir", path]);
+    let mut nodes = [a.spawn(), with_directory(last).spawn()];
+    for node in &mut nodes {
+        node.ready();
+    }
+    nodes[1].ask("SAVE 2");
+    for node in &mut nodes {
+        node.ask(&format!("SET last {}", node.plan.name));
+        node.send("QUIT\n");
+        assert!(node.exit().success());
+    }
+
+    let (mut early, empty) = (a.spawn(), with_directory(wrong).spawn());
+    empty.logs("is waiting for a newer data file, from b");
+    empty.kill();
+    let _late = with_directory(last).start();
+    early.ready();
+    early.eventually_shows("GET last", &["\"b\""]);
 }
 
 #[test]

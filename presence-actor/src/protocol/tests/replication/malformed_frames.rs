@@ -205,12 +205,7 @@ fn rare_frames() -> Vec<Frame> {
         Frame::AckRequest { seq: 2 },
         Frame::LeaveAck,
         Frame::DiskFull(true),
-        Frame::Files(Box::new(wire::FileReport {
-            has_own_file: true,
-            unmerged: ["a".parse().unwrap()].into(),
-            merged: ["b".parse().unwrap()].into(),
-            retired_voters: ["b".parse().unwrap()].into(),
-        })),
+        Frame::Files(Box::new(file_report())),
         Frame::Received { count: 3 },
         Frame::ReceiptRequest { is_last: true },
         Frame::Restored { at: WallMs(1) },
@@ -236,6 +231,15 @@ fn rare_frames() -> Vec<Frame> {
             is_last: false,
         },
     ]
+}
+
+fn file_report() -> wire::FileReport {
+    wire::FileReport {
+        has_own_file: true,
+        unmerged: ["a".parse().unwrap()].into(),
+        merged: ["b".parse().unwrap()].into(),
+        retired_voters: ["b".parse().unwrap()].into(),
+    }
 }
 
 /// The number of a frame's kind on the wire.
