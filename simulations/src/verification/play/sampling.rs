@@ -10,7 +10,7 @@ use headcount::presence::Type;
 use headcount::{ClusterPresence, Error, Presence};
 use headcount_cluster::WallMs;
 use headcount_presence::protocol::State;
-use headcount_presence::types::reserved_keys::PERSISTENT_NODES_KEY;
+use headcount_presence::types::reserved_keys::{IDENTITY_KEY, PERSISTENT_NODES_KEY};
 
 use super::final_requests;
 use crate::shared::plan::commands;
@@ -143,11 +143,11 @@ pub(super) fn sample_node(
     })
 }
 
-/// A node's statistics, excluding the internal key that no client wrote.
+/// A node's statistics, excluding the internal keys that no client wrote.
 fn stats(state: &State) -> Stats {
     let mut counts = state.stats();
     counts.keys -= state
-        .exists(&[PERSISTENT_NODES_KEY], WallMs(0))
+        .exists(&[PERSISTENT_NODES_KEY, IDENTITY_KEY], WallMs(0))
         .unwrap_or(0);
     counts
 }
