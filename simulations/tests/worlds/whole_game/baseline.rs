@@ -11,7 +11,7 @@ use super::connection::wait_until_empty;
 use super::matches::WINNERS;
 
 /// The prefixes, after `headcount:`, of keys whose number does not grow with the matches or the faults.
-const PERMANENT: [&str; 14] = [
+const PERMANENT: [&str; 15] = [
     "actor:1:battle%pools:",
     "actor:1:raid%servers%pools:",
     "actor:1:janitor:",
@@ -21,6 +21,7 @@ const PERMANENT: [&str; 14] = [
     "early:1:",
     "history:",
     "hosts:1",
+    "identity:1",
     "leases:1",
     "outlived:1",
     "queues:1",
