@@ -149,3 +149,18 @@ fn a_name_that_lists_a_node_only_once_it_is_ready_is_reported() {
         assert_eq!(network.nodes[&2].seed_census().late_name, expected);
     }
 }
+
+#[test]
+fn a_replacement_whose_first_probe_reaches_itself_outwaits_its_dead_predecessor() {
+    let mut network = TestNetwork::default();
+    network.targets.extend([1, 3]);
+    network.start_cluster(&[1, 3], &[BALANCER]);
+    network.nodes.remove(&3);
+    network.targets = [1, 2].into();
+    let mut replacement = config(2, &[BALANCER]);
+    replacement.node = NodeId::new("n3").unwrap();
+    network.start(2, replacement);
+    network.run(MINUTE);
+    assert!(!network.nodes[&2].is_superseded);
+    assert_eq!(network.members(1), [2]);
+}

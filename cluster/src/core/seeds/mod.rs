@@ -519,6 +519,13 @@ impl Core {
     /// however young that process is. If both have peers, they must learn of each other so that the
     /// older one yields.
     fn resolve_name_conflicts(&mut self) {
+        // Like a node that is still starting, it retries, because the other may have just crashed.
+        if !self.is_ready()
+            && self.members().next().is_none()
+            && self.since_start() < self.config.join_timeout
+        {
+            return;
+        }
         let refusals = self.seeds.refusals().map(|(_, refusal)| refusal.clone());
         for refusal in refusals.collect::<Vec<_>>() {
             let Refusal::NameInUse { addr, incarnation } = refusal else {
