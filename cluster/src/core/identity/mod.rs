@@ -102,7 +102,7 @@ struct Acceptance {
 pub(super) enum Screening {
     /// It may belong to this cluster.
     Pass,
-    /// This node must first hear from its own seeds.
+    /// This node must first receive the answers of its own seeds.
     Retry,
     Unrelated,
 }
