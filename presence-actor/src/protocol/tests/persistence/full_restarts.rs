@@ -3,17 +3,9 @@
 use headcount_cluster::GoneReason;
 
 use super::cluster::PersistentCluster;
+use super::majority::ORDERS;
 use crate::protocol::tests::topics::resumption::texts;
 use crate::protocol::{FileWait, StartupWait};
-
-const ORDERS: [[usize; 3]; 6] = [
-    [0, 1, 2],
-    [0, 2, 1],
-    [1, 0, 2],
-    [1, 2, 0],
-    [2, 0, 1],
-    [2, 1, 0],
-];
 
 /// Starts a node, and returns whether the running nodes become ready.
 fn becomes_ready(cluster: &mut PersistentCluster, node: usize) -> bool {
