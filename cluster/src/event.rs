@@ -23,6 +23,9 @@ pub enum ClusterEvent {
     /// closed, or a newer one has appeared. `MemberDown` or `MemberGone` follows. A partition can
     /// produce the same evidence.
     MemberCrashed(Origin),
+    /// This incarnation has certainly ended, and was responsive until then. Unlike `MemberCrashed`, no
+    /// partition, firewall or proxy can produce this. It precedes the member's `MemberGone`.
+    MemberExited(Origin),
     /// A member has crashed, has not responded for the detection time, or has no working link with
     /// this side of the cluster. It may still get links, which show whether it has recovered.
     MemberDown(Member),

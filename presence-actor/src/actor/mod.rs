@@ -399,6 +399,7 @@ impl PresenceActor {
             | ClusterEvent::Excluded(_)
             | ClusterEvent::SeedsTried { .. }
             | ClusterEvent::MemberCrashed(_)
+            | ClusterEvent::MemberExited(_)
             | ClusterEvent::MemberFenced(..)
             | ClusterEvent::ClockCompared
             | ClusterEvent::ClockJumped

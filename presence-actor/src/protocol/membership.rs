@@ -29,6 +29,7 @@ impl State {
                 );
                 self.handle_member_crashed(*origin);
             }
+            ClusterEvent::MemberExited(origin) => self.handle_member_exited(*origin),
             ClusterEvent::MemberDown(member) => self.handle_member_down(member, now),
             ClusterEvent::MemberGone(member, reason) => {
                 self.handle_member_gone(member, *reason, now);
@@ -88,27 +89,25 @@ impl State {
         self.update_readiness();
     }
 
-    /// Stops waiting for the leases of a member that has crashed. With `majority` they must expire
-    /// instead, because a partition can look like a crash.
+    /// Records that a member's port refuses connections, which a firewall can cause too.
     pub fn handle_member_crashed(&mut self, origin: Origin) {
-        if self.requires_majority() {
-            self.peers
-                .record_seeming_crash(origin, self.uptime.uptime());
-        } else {
-            self.peers.record_crash(origin, self.uptime.uptime());
-            self.atomic.lease.release_grant(origin);
-            self.wake_atomic();
-        }
+        self.peers
+            .record_seeming_crash(origin, self.uptime.uptime());
     }
 
-    /// Whether an origin has crashed, so that its leases may be revoked before they
-    /// expire. Always `false` with `majority`.
-    pub fn has_crashed(&self, origin: Origin) -> bool {
-        self.peers.has_crashed(origin)
+    /// Records that a member's process has certainly ended.
+    pub fn handle_member_exited(&mut self, origin: Origin) {
+        self.peers.record_exit(origin, self.uptime.uptime());
+        self.invalidate_view();
     }
 
-    /// With `majority`, whether an origin has crashed or is behind a firewall that rejects. Only what
-    /// the log fences may act on this.
+    /// Whether an origin has certainly ended, so that its leases may be revoked before they expire.
+    pub fn has_exited(&self, origin: Origin) -> bool {
+        self.peers.has_exited(origin)
+    }
+
+    /// Whether an origin has exited, or is behind a firewall that rejects. Nothing may be granted
+    /// because of this.
     pub fn seems_crashed(&self, origin: Origin) -> bool {
         self.peers.seems_crashed(origin)
     }

@@ -1,19 +1,20 @@
-//! The `home_requires` setting: the quorum for atomic commands.
+//! The `home_requires` setting: whether a minority may continue by itself.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The nodes that must agree before a key's home node executes an atomic command.
+/// What a side of a partition needs in order to execute atomic commands, and to grant locks, seats
+/// and actors.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[doc(alias = "quorum")]
 pub enum HomeRequires {
-    /// All nodes that can reach each other. During a partition every side serves, so a result is
-    /// unique only within its side.
-    #[default]
+    /// Like `Majority`, except that a side that has had no leader for 30 s continues by itself. A
+    /// result is then unique only within its side.
     Any,
-    /// More than half of the voters, which elect a leader with Raft. The leader is the home node of
-    /// every key, and atomic commands are linearizable. The voters are
-    /// [`Limits::voters`](crate::types::limits::Limits::voters), or else up to five of the nodes.
+    /// More than half of the voters, which elect a leader with Raft, so that atomic commands are
+    /// linearizable. The voters are [`Limits::voters`](crate::types::limits::Limits::voters), or
+    /// else up to five of the nodes.
+    #[default]
     Majority,
 }
 

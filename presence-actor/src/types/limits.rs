@@ -313,7 +313,7 @@ impl Default for Limits {
             max_open_requests: 100_000,
             max_handled_requests: 10_000,
             home_wait: Duration::from_secs(10),
-            home_requires: HomeRequires::Any,
+            home_requires: HomeRequires::default(),
             voters: BTreeSet::new(),
             cluster_size: 0,
             grace: DEFAULT_GRACE,

@@ -154,7 +154,7 @@ pub struct Config {
     /// connection or its node, at most 10 min. Should be the same on all nodes. Default 5 s.
     pub client_grace: Duration,
     /// The condition under which a key's home node executes atomic commands. Must be the same on
-    /// all nodes. Default [`HomeRequires::Any`].
+    /// all nodes. Default [`HomeRequires::Majority`].
     pub home_requires: HomeRequires,
     /// The names of the voters, at most 31. If `home_requires` is [`HomeRequires::Majority`], more
     /// than half of them must agree. Choose a small, odd number of permanent nodes. Default: none,

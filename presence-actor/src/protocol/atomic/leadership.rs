@@ -8,7 +8,6 @@ use headcount_cluster::Origin;
 use super::queue::CallQueue;
 use crate::protocol::State;
 use crate::types::error::{Error, TryAgain};
-use crate::types::home_requires::HomeRequires;
 
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
@@ -29,7 +28,7 @@ impl State {
     /// Whether a Raft leader executes the atomic commands.
     #[inline]
     pub fn requires_majority(&self) -> bool {
-        self.limits.home_requires == HomeRequires::Majority && self.node.is_some()
+        self.node.is_some()
     }
 
     pub(crate) fn current_leader(&self) -> Option<Leader> {

@@ -705,7 +705,7 @@ impl State {
             let known = self.atomic.lease.required_vector.entry(origin).or_default();
             *known = seq.max(*known);
             // The last operations of a crashed node are no longer in flight.
-            if self.has_crashed(origin) {
+            if self.has_exited(origin) {
                 self.record_needed(&[(origin, seq)], from);
             }
         }

@@ -111,7 +111,7 @@ impl State {
         let is_unlinked = |peer: &Peer| {
             peer.up
                 && !peer.is_established()
-                && !self.has_crashed(peer.member.origin())
+                && !self.has_exited(peer.member.origin())
                 && registry.contains_key(&peer.member.node)
         };
         if self.peers.values().any(is_unlinked) {

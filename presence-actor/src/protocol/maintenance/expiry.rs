@@ -172,7 +172,7 @@ impl State {
     ) {
         if !self.closed && !self.is_tool() {
             let peers = &self.peers;
-            let has_crashed = |origin| peers.has_crashed(origin) || peers.seems_crashed(origin);
+            let has_crashed = |origin| peers.seems_crashed(origin);
             self.replica
                 .remove_expired_remains(key, deadline, has_crashed, now);
         }

@@ -47,7 +47,7 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
 impl Peers {
     pub(crate) fn record_up(&mut self, member: &Member, round: u64) {
         let had_timed_out = self.timed_out.remove(&member.node).is_some();
-        self.crashed.remove(&member.origin());
+        self.exited.remove(&member.origin());
         self.seemingly_crashed.remove(&member.origin());
         let peer = self.get_or_add(member);
         peer.was_separated |= had_timed_out && peer.interest_acked.is_none();
@@ -62,8 +62,8 @@ impl Peers {
         self.suspicions += 1;
     }
 
-    pub(crate) fn record_crash(&mut self, origin: Origin, at: Uptime) {
-        self.crashed.insert(origin, at);
+    pub(crate) fn record_exit(&mut self, origin: Origin, at: Uptime) {
+        self.exited.insert(origin, at);
     }
 
     pub(crate) fn record_seeming_crash(&mut self, origin: Origin, at: Uptime) {
@@ -123,7 +123,7 @@ impl Peers {
         self.timed_out.retain(|_, at| now.since(*at) < retention);
         self.rejoining
             .retain(|_, at| now.since(*at) < REJOIN_TIMEOUT);
-        for crashed in [&mut self.crashed, &mut self.seemingly_crashed] {
+        for crashed in [&mut self.exited, &mut self.seemingly_crashed] {
             crashed.retain(|origin, at| {
                 self.by_origin.contains_key(origin) || now.since(*at) < CRASH_RETENTION
             });
@@ -134,12 +134,12 @@ impl Peers {
         self.suspicions
     }
 
-    pub(crate) fn has_crashed(&self, origin: Origin) -> bool {
-        self.crashed.contains_key(&origin)
+    pub(crate) fn has_exited(&self, origin: Origin) -> bool {
+        self.exited.contains_key(&origin)
     }
 
     pub(crate) fn seems_crashed(&self, origin: Origin) -> bool {
-        self.seemingly_crashed.contains_key(&origin)
+        self.has_exited(origin) || self.seemingly_crashed.contains_key(&origin)
     }
 
     pub(crate) fn is_rejoining(&self, node: &NodeId) -> bool {
@@ -216,7 +216,7 @@ impl Peers {
         let down = self
             .counted()
             .filter(|peer| !peer.up && !peer.is_presumed_dead);
-        down.filter(|peer| !self.has_crashed(peer.member.origin()))
+        down.filter(|peer| !self.has_exited(peer.member.origin()))
             .count()
     }
 
@@ -230,7 +230,7 @@ impl Peers {
         is_persistent: impl Fn(&NodeId) -> bool,
         minority_since: Option<Uptime>,
     ) -> bool {
-        let may_have_data = |it: &Member| !self.has_crashed(it.origin()) || is_persistent(&it.node);
+        let may_have_data = |it: &Member| !self.has_exited(it.origin()) || is_persistent(&it.node);
         let selected = self.counted().filter(|peer| is_selected(peer));
         let others = self
             .counted()

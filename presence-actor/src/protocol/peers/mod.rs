@@ -59,8 +59,8 @@ pub(crate) struct Peers {
     excluded: BTreeSet<Origin>,
     /// Nodes that timed out, and when. They may be on the other side of a partition.
     timed_out: BTreeMap<NodeId, Uptime>,
-    /// Origins that have crashed, and when. Empty with `majority`.
-    crashed: BTreeMap<Origin, Uptime>,
+    /// Origins that have certainly ended, and when.
+    exited: BTreeMap<Origin, Uptime>,
     /// The same with `majority`, where a crash is only a hint.
     seemingly_crashed: BTreeMap<Origin, Uptime>,
     /// Nodes that became Gone while they were Up, and when. After a long partition, each side

@@ -361,7 +361,7 @@ impl State {
         }
         let op_bytes = self.mean_op_bytes(origin).unwrap_or(LARGE_OP_BYTES);
         let last = received.saturating_add(stream.window_ops(op_bytes));
-        let may_resume = !self.origins.is_gone(origin) && !self.has_crashed(origin);
+        let may_resume = !self.origins.is_gone(origin) && !self.has_exited(origin);
         Some(if may_resume && last <= source.last {
             Remedy::Fetch(Source { last, ..source }, RequestKind::FullWindow)
         } else {

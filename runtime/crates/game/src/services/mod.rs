@@ -141,7 +141,7 @@ impl NodeServices {
             // The topology does not show yet that a node has just been marked Down.
             let running = view.running_nodes();
             let mut peers = topology.peers.iter();
-            peers.any(|(node, peer)| !running.contains(node) && !view.has_crashed(peer.origin))
+            peers.any(|(node, peer)| !running.contains(node) && !view.has_exited(peer.origin))
         })
     }
 

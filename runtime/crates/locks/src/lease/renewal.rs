@@ -424,7 +424,7 @@ impl Leases {
     }
 
     fn has_holder_crashed(&self, term: &str) -> bool {
-        parse_origin(term).is_some_and(|origin| self.store.read(|view| view.has_crashed(origin)))
+        parse_origin(term).is_some_and(|origin| self.store.read(|view| view.has_exited(origin)))
     }
 
     async fn revoke_stale_leases(&self, predecessors: &BTreeSet<String>) {

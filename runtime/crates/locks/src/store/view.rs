@@ -68,7 +68,7 @@ impl<'a> View<'a> {
         lagging_nodes() -> Vec<NodeId>;
         linked_peers() -> Vec<Origin>;
         is_linked(node: &NodeId) -> Option<bool>;
-        has_crashed(origin: Origin) -> bool;
+        has_exited(origin: Origin) -> bool;
         seems_crashed(origin: Origin) -> bool;
         may_be_rejoining(node: &NodeId) -> bool;
         sees_majority() -> bool;

@@ -99,7 +99,7 @@ impl Targets {
         let is_lagging = |node: &NodeId| lagging.as_ref().is_some_and(|it| it.contains(node));
         let has_crashed = |node: &NodeId| {
             let origin = state.receiver(&topic_of(name), node);
-            origin.is_none_or(|it| state.has_crashed(it) || state.seems_crashed(it))
+            origin.is_none_or(|it| state.seems_crashed(it))
         };
         // Sockets that are selected by id cannot be on any other node.
         let may_be_unlisted = !listing.has_only_sockets;

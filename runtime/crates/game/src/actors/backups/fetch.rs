@@ -154,7 +154,7 @@ fn nodes_that_may_return<'a>(
     kind.services.store.read(|view| {
         let running = |node: &NodeId| {
             let origin = topology.peers.get(node).map(|peer| peer.origin);
-            origin.filter(|origin| !view.has_crashed(*origin))
+            origin.filter(|origin| !view.has_exited(*origin))
         };
         let mut nodes: BTreeSet<NodeId> = absent
             .filter(|node| running(node).is_some() || view.is_registered_as_persistent(node))

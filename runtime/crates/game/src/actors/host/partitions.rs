@@ -68,7 +68,7 @@ impl ActorHost {
             let up = up.map(|(node, _)| node.clone());
             for node in std::mem::replace(present, up.collect()) {
                 let delay = match topology.peers.get(&node) {
-                    Some(peer) if !view.has_crashed(peer.origin) => RENEWAL_DELAY,
+                    Some(peer) if !view.has_exited(peer.origin) => RENEWAL_DELAY,
                     // A node that has left may still have its file, although that is no longer registered.
                     None if !view.has_persistence() => continue,
                     // A firewall can look like a crash.

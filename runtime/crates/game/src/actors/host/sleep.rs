@@ -120,7 +120,7 @@ impl ActorHost {
         let topology = services.topology();
         let may_be_partitioned = services.store.read(|view| {
             view.limits().home_requires == HomeRequires::Any
-                && (topology.peers.values()).any(|it| !it.is_up && !view.has_crashed(it.origin))
+                && (topology.peers.values()).any(|it| !it.is_up && !view.has_exited(it.origin))
         });
         let partitioned_at = &mut self.sleepers.borrow_mut().partitioned_at;
         if may_be_partitioned {
