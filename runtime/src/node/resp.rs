@@ -49,7 +49,7 @@ impl Node {
     }
 
     /// Connects to the Redis protocol server of a simulated node. Returns `None` if the node is not
-    /// simulated, has no such server, or is leaving.
+    /// simulated, has no Redis port, or is leaving.
     #[doc(hidden)] // for the simulations
     pub fn connect_simulated_resp(&self) -> Option<DuplexStream> {
         self.resp.connect_simulated()

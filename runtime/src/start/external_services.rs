@@ -30,11 +30,11 @@ pub(super) enum Host {
 /// The listeners that a leaving node closes before it completes its pending calls.
 pub(super) struct ExternalListeners {
     #[cfg(feature = "resp")]
-    resp: Option<headcount_resp::RespServer>,
+    resp: headcount_resp::RespServer,
 }
 
 impl ExternalListeners {
-    /// Those of a simulated node: the Redis protocol, if its settings enable that.
+    /// Those of a simulated node: the Redis protocol, which the leader needs even without a port.
     #[cfg_attr(
         not(feature = "resp"),
         allow(unused_variables, clippy::unnecessary_wraps)
@@ -42,25 +42,18 @@ impl ExternalListeners {
     pub(super) fn simulated(node: &Node, config: &Config) -> Result<Self, NodeError> {
         Ok(Self {
             #[cfg(feature = "resp")]
-            resp: (config.resp.is_enabled()
-                || config.resp.mode == crate::config::RespMode::Primary
-                || config.home_requires == crate::HomeRequires::Majority)
-                .then(|| {
-                    headcount_resp::RespServer::start_simulated(
-                        node.for_resp_server(),
-                        config.resp_settings(Vec::new()),
-                    )
-                })
-                .transpose()?,
+            resp: headcount_resp::RespServer::start_simulated(
+                node.for_resp_server(),
+                config.resp_settings(Vec::new()),
+                config.resp.is_enabled() || config.resp.mode == crate::config::RespMode::Primary,
+            )?,
         })
     }
 
     #[cfg_attr(not(feature = "resp"), allow(clippy::unused_async))]
     pub(super) async fn drain(&mut self) {
         #[cfg(feature = "resp")]
-        if let Some(server) = &mut self.resp {
-            server.shutdown(crate::node::FINISH_DEADLINE / 2).await;
-        }
+        self.resp.shutdown(crate::node::FINISH_DEADLINE / 2).await;
     }
 }
 
@@ -112,10 +105,10 @@ impl ExternalServices {
         crate::server::http::start(node, &self.config)?;
         Ok(ExternalListeners {
             #[cfg(feature = "resp")]
-            resp: Some(headcount_resp::RespServer::start(
+            resp: headcount_resp::RespServer::start(
                 node.for_resp_server(),
                 self.config.resp_settings(self.config.resp_addrs()?),
-            )?),
+            )?,
         })
     }
 

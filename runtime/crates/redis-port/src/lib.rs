@@ -88,8 +88,8 @@ struct ServerState {
     has_reserved_write: AtomicBool,
     /// Whether the eviction of a reply to another node has been logged.
     has_evicted_reply: AtomicBool,
-    /// With `majority`, the queue to the node's thread, which executes all commands of the leader.
-    leader_inbox: Option<LeaderInbox>,
+    /// The queue to the node's thread, which executes all commands of the leader.
+    leader_inbox: LeaderInbox,
     error_log: ErrorLog,
     command_stats: CommandStats,
     slowlog: SlowLog,
@@ -104,7 +104,7 @@ impl ServerState {
         let store = Store::new(&presence);
         Ok(Self {
             handle: node.server_handle(),
-            leader_inbox: (store.read(|store| store.requires_majority())).then(LeaderInbox::new),
+            leader_inbox: LeaderInbox::new(),
             store,
             presence,
             requests: node.requests(),
@@ -215,14 +215,21 @@ impl RespServer {
         Ok(server)
     }
 
-    /// Starts serving the clients of a simulated node, without sockets or further threads.
-    pub fn start_simulated(node: Box<dyn Node>, settings: Settings) -> Result<Self, SettingError> {
+    /// Starts the server of a simulated node, without sockets or further threads. Unless it
+    /// `has_port`, it serves only the console and other nodes.
+    pub fn start_simulated(
+        node: Box<dyn Node>,
+        settings: Settings,
+        has_port: bool,
+    ) -> Result<Self, SettingError> {
         let mut server = Self::without_clients(node, settings, &CancellationToken::new())?;
-        let (sender, streams) = mpsc::unbounded_channel();
-        server.state.handle.simulated.get_or_init(|| sender);
-        server
-            .tasks
-            .spawn_local(simulated::accept(Arc::clone(&server.state), streams));
+        if has_port {
+            let (sender, streams) = mpsc::unbounded_channel();
+            server.state.handle.simulated.get_or_init(|| sender);
+            server
+                .tasks
+                .spawn_local(simulated::accept(Arc::clone(&server.state), streams));
+        }
         let (commands, queue) = mpsc::unbounded_channel();
         server.state.handle.console.get_or_init(|| commands);
         let console = execution::console::serve_simulated(Arc::clone(&server.state), queue);
@@ -242,11 +249,9 @@ impl RespServer {
         services
             .spawn_local(async move { for_indexes.indexes.maintain(&for_indexes.presence).await });
         // Any voter may become the leader, and so the primary of other nodes' clients.
-        if state.settings.is_primary_mode || state.leader_inbox.is_some() {
-            services.spawn_local(primary::service::serve(Arc::clone(&state)));
-            let server = Arc::clone(&state);
-            services.spawn_local(async move { execution::watch::sweep(&server).await });
-        }
+        services.spawn_local(primary::service::serve(Arc::clone(&state)));
+        let server = Arc::clone(&state);
+        services.spawn_local(async move { execution::watch::sweep(&server).await });
         Ok(Self {
             state,
             tasks: JoinSet::new(),

@@ -14,7 +14,7 @@ const BUFFER_BYTES: usize = 64 * 1024;
 
 impl ServerHandle {
     /// Connects to the Redis protocol server of a simulated node. Returns `None` if the node is not
-    /// simulated, has no such server, or is leaving.
+    /// simulated, has no Redis port, or is leaving.
     pub fn connect_simulated(&self) -> Option<DuplexStream> {
         let (client, server) = tokio::io::duplex(BUFFER_BYTES);
         self.simulated.get()?.send(server).ok()?;

@@ -14,9 +14,9 @@ pub(crate) use headcount_presence::internal::{
     AtomicCommand, AtomicReply, Blob, COUNTS_CHANNEL_PREFIX, ClientSession, ClientSlot, Condition,
     DIFFS_CHANNEL_PREFIX, Database, Edit, ElementKey, End, Health, Isolation, ListEdit,
     ListenerMessage, LiveIndex, MessageListener, NamedValue, NewEntry, NewEntryId,
-    NotificationFlags, PrimaryStatus, READS_PER_SAMPLE, ReplaceScore, SHARD_PREFIX, Score,
-    ScoreUpdate, SetExpiry, SortedScores, StreamEntry, StreamId, StreamTrim, StreamView,
-    SubscriptionId, Table, TrimThreshold, WriteCondition, client_presence_location, matches,
+    NotificationFlags, READS_PER_SAMPLE, ReplaceScore, SHARD_PREFIX, Score, ScoreUpdate, SetExpiry,
+    SortedScores, StreamEntry, StreamId, StreamTrim, StreamView, SubscriptionId, Table,
+    TrimThreshold, WriteCondition, client_presence_location, matches,
 };
 pub(crate) use headcount_presence::internal::{Histogram, HistogramTotals, Symptom};
 use headcount_presence::protocol::State;

@@ -37,7 +37,7 @@ pub(crate) struct CommandSpec {
     /// Replaces a handler that blocks or takes the lock, inside a transaction or script.
     transaction_handler: Option<Handler>,
     pub(crate) role: Role,
-    /// Whether the command runs on the key's home node in local mode, given its arguments.
+    /// Whether the command runs on the leader in local mode, given its arguments.
     pub(crate) is_atomic: fn(Args<'_>) -> bool,
     /// Runs when the command is queued. An error aborts the transaction.
     pub(crate) check_queued: SessionHandler,
@@ -146,7 +146,7 @@ pub(crate) mod define {
         CommandSpec::new(name, arity, keys, acl, Handler::Write(handler))
     }
 
-    /// A write that runs on the key's home node in local mode.
+    /// A write that runs on the leader in local mode.
     pub(crate) const fn atomic(
         name: &'static str,
         arity: i8,

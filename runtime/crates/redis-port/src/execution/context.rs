@@ -153,7 +153,7 @@ impl WriteContext<'_> {
         }
     }
 
-    /// Executes a command on the key's home node, immediately if that is this node. `finish` writes
+    /// Executes a command on the leader. `finish` writes
     /// the reply and returns the events.
     #[inline]
     pub(crate) fn execute_atomic_with(

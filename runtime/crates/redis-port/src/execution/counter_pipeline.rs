@@ -1,7 +1,7 @@
-//! Pipelined counters in local mode: consecutive increments wait for their home nodes together.
+//! Pipelined counters in local mode: consecutive increments wait for the leader together.
 //!
 //! As in Redis Cluster, commands on different keys may then be executed in any order. A batch ends
-//! before a second command on a pending key, because a home node refuses a resent call that a later one
+//! before a second command on a pending key, because the leader refuses a resent call that a later one
 //! has overtaken. All other commands wait for the whole batch, so a lock is never released before the
 //! increments that it guards.
 

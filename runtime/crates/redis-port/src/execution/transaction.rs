@@ -1,7 +1,7 @@
 //! Transactions: `MULTI`, `EXEC` and `DISCARD`.
 //!
 //! A transaction executes under one acquisition of the state lock. The primary can execute any mix
-//! of commands that way. In local mode an atomic command may have to wait for its home node, so it
+//! of commands that way. In local mode an atomic command may have to wait for the leader, so it
 //! must be alone in the transaction, or be an increment followed by `EXPIRE` of the same key. `EXEC`
 //! rejects any other combination before anything runs.
 //!
@@ -314,8 +314,8 @@ impl ExpiringIncrement {
 
 fn mixed_atomic_error(atomic: &CommandSpec) -> ErrorReply {
     format!(
-        "EXECABORT Transaction discarded because headcount executes this '{}' on its key's home \
-         node. It must be the only command inside MULTI, or an increment that is followed by \
+        "EXECABORT Transaction discarded because headcount executes this '{}' on the \
+         leader. It must be the only command inside MULTI, or an increment that is followed by \
          EXPIRE key seconds, without NX or another option. Use a pipeline without MULTI, or \
          primary mode (resp.mode)",
         atomic.name

@@ -166,15 +166,13 @@ pub(crate) fn watch(session: &mut Session, keys: Args<'_>) -> RespResult {
             .filter(|_| !session.routing.is_for_own_node),
         since: Instant::now(),
     });
-    // `EXEC` must see the writes that precede it in its round.
-    let isolation =
-        (session.server.leader_inbox.as_ref()).map_or(Isolation::Committed, |_| Isolation::Staged);
     for key in keys {
         if !set.watches.contains_key(*key) {
+            // `EXEC` must see the writes that precede it in its round.
             let watch = session
                 .server
                 .presence
-                .watch_with_isolation(key, 1, isolation)?;
+                .watch_with_isolation(key, 1, Isolation::Staged)?;
             set.watches.insert((*key).into(), watch);
         }
     }

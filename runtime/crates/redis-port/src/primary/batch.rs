@@ -1,8 +1,8 @@
 //! Batches: the pipelined requests that go to the primary together.
 //!
-//! A batch has data commands and whole transactions. With `majority`, where each batch costs a round,
-//! it also continues past `PUBLISH`. The client's own node publishes those messages when the reply
-//! arrives, so they keep their order, and follow the writes that were sent before them.
+//! A batch has data commands and whole transactions. Each batch costs a round, so it also continues
+//! past `PUBLISH`. The client's own node publishes those messages when the reply arrives, so they keep
+//! their order, and follow the writes that were sent before them.
 
 use std::sync::Arc;
 
@@ -153,7 +153,7 @@ impl Builder<'_> {
     fn next_item<'a>(&mut self, requests: &mut impl Iterator<Item = Argv<'a>>) -> Option<Item> {
         let request = requests.next()?;
         let command = self.resolve(&request)?;
-        if command.is_publish() && self.session.server.leader_inbox.is_some() {
+        if command.is_publish() {
             self.has_publish = true;
             return Some(Item::Publish(command));
         }

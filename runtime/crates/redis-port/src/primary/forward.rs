@@ -82,8 +82,7 @@ impl Session {
         parser: &RequestParser,
     ) {
         let server = Arc::clone(&self.server);
-        let is_own_node =
-            server.leader_inbox.is_some() && server.store.read(|store| store.is_own_name(&primary));
+        let is_own_node = server.store.read(|store| store.is_own_name(&primary));
         if first.is_watch() {
             let guard = watch::guard(self);
             if !is_own_node {
@@ -101,8 +100,8 @@ impl Session {
             request = [codec::encode(&header), request].concat();
         }
         self.start_step(async move {
-            let reply = if let Some(inbox) = server.leader_inbox.as_ref().filter(|_| is_own_node) {
-                Ok(inbox.execute(request.into()).await)
+            let reply = if is_own_node {
+                Ok(server.leader_inbox.execute(request.into()).await)
             } else {
                 let requests = server.requests.clone().timeout(REPLY_TIMEOUT);
                 requests.ask_bytes(&primary, RESP_REQUEST, request).await
@@ -163,7 +162,8 @@ fn handle_failure(server: &ServerState, batch: &Batch, error: &RequestError) -> 
     if let RequestError::NotServed { node, .. } = error {
         let message = format!(
             "TRYAGAIN the command was not executed, because the primary {node} does not serve Redis \
-             clients; unless it is starting or stopping, build it with the feature `resp`"
+             clients; unless it is starting or stopping, build it with the feature `resp`, or list a \
+             node in primary mode in `voters`"
         );
         return Step {
             refusal: Some(message.into()),

@@ -1,19 +1,15 @@
 //! Primary mode: one node executes the data commands of all Redis clients.
 //!
-//! A session whose node is the primary executes its commands there (this file). Any other session
-//! sends them to the primary (`batch`, `forward`), where a temporary session executes them
-//! (`service`). A command stays in the client's parser until it is known to have been executed or to
-//! have failed, so one that meets a failover is simply routed again.
-//!
-//! With `majority`, the primary is the Raft leader. It sends its own clients' commands to `service`
-//! too, which executes those of all sessions together (`rounds`).
+//! The primary is the leader. Every session sends its commands there (`batch`, `forward`), also on the
+//! leader itself. Temporary sessions prepare them (`service`), and those of all clients are executed
+//! together (`rounds`). A command stays in the client's parser until it is known to have been executed
+//! or to have failed, so one that meets a failover is simply routed again.
 
 pub(super) mod batch;
 pub(super) mod forward;
 pub(super) mod rounds;
 pub(super) mod service;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -31,7 +27,7 @@ use crate::execution::transaction;
 use crate::execution::watch::WatchGuard;
 use crate::protocol::parser::RequestParser;
 use crate::protocol::replies::ReplyWriter;
-use crate::store::{Confirmation, PrimaryStatus, Writer};
+use crate::store::{Confirmation, Writer};
 use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 
 /// The error for commands that were executed, or may have been, by a primary that has failed.
@@ -93,9 +89,6 @@ struct Outage {
     backoff: Backoff,
 }
 
-/// The result of an attempt to execute commands on this node as the primary.
-type Attempt<T> = Result<T, PrimaryStatus>;
-
 /// A batch that was executed in a round, whose replies are not valid yet.
 pub(super) struct StagedBatch {
     done: u64,
@@ -137,99 +130,67 @@ impl Session {
         first: &'static CommandSpec,
         parser: &mut RequestParser,
     ) -> u64 {
-        let mark = self.out.mark();
-        let status = match self.attempt(first, parser) {
-            Ok(done) => {
-                self.routing.outage = None;
-                if done > 0 {
-                    self.apply_reply_mode(Some(mark));
-                }
-                return done;
-            }
-            Err(status) => status,
-        };
-        match status {
-            // The client's own node knows best how to continue.
-            _ if self.routing.forwarded_by.is_some() => self.is_closed = true,
-            PrimaryStatus::Elsewhere(node) => self.forward(node, first, parser),
-            PrimaryStatus::Serving | PrimaryStatus::Pending => self.await_primary(first, None),
-            PrimaryStatus::Unavailable(error) => self.fail_unavailable(first, &error.into()),
+        if self.routing.forwarded_by.is_some() {
+            return self.execute_forwarded(first, parser);
+        }
+        let primary = (self.server.store).read(|store| {
+            store
+                .state()
+                .check_majority()
+                .map(|()| store.primary().cloned())
+        });
+        match primary {
+            Ok(Some(node)) => self.forward(node, first, parser),
+            Ok(None) => self.await_primary(first, None),
+            Err(error) => self.fail_unavailable(first, &error.into()),
         }
         0
     }
 
-    /// Executes one batch if this node is the primary. Returns the number of its commands.
-    fn attempt(&mut self, first: &'static CommandSpec, parser: &mut RequestParser) -> Attempt<u64> {
-        let server = Arc::clone(&self.server);
-        let is_in_service = server.leader_inbox.is_some() && self.routing.forwarded_by.is_some();
-        if let (Handler::Standalone(run), None) = (first.handler, &self.transaction) {
-            // These commands take the lock themselves. The batch only checks the lease.
-            if !(is_in_service && server.store.read(|store| store.is_primary())) {
-                server.write_as_primary(|_| ())?;
-            }
-            self.is_primary = true;
-            self.run_standalone(first, run, parser);
-            self.is_primary = false;
-            parser.pop();
-            return Ok(1);
-        }
-        if is_in_service {
+    /// Runs a command that takes the lock itself, or else leaves a batch for the next round.
+    fn execute_forwarded(
+        &mut self,
+        first: &'static CommandSpec,
+        parser: &mut RequestParser,
+    ) -> u64 {
+        let (Handler::Standalone(run), None) = (first.handler, &self.transaction) else {
             self.routing.awaits_round = Some(first);
-            return Ok(0);
+            return 0;
+        };
+        if !self.server.store.read(|store| store.is_primary()) {
+            // The client's own node knows best how to continue.
+            self.is_closed = true;
+            return 0;
         }
-        if first.is_read() {
-            let shared = &server.store;
-            let read = shared.read(|store| {
-                store.can_read_as_primary(shared.now()).then(|| {
-                    self.run_batch(
-                        first,
-                        parser,
-                        |_, next, _| next.is_read(),
-                        |session, command, args| {
-                            session.run_read(command, args, store);
-                        },
-                    )
-                })
-            });
-            if let Some(done) = read {
-                return Ok(done);
-            }
-        }
-        let (done, _watch) =
-            server.write_as_primary(|store| self.run_as_primary(first, parser, store))?;
-        Ok(done)
+        self.is_primary = true;
+        self.run_standalone(first, run, parser);
+        self.is_primary = false;
+        parser.pop();
+        1
     }
 
-    /// Runs a transaction or a batch of commands. Returns their number, and a guard that must be
-    /// dropped after the state lock.
+    /// Runs a transaction or a batch of commands. Returns a guard that must be dropped after the state
+    /// lock.
     fn run_as_primary(
         &mut self,
         first: &'static CommandSpec,
         parser: &mut RequestParser,
         store: &mut Writer<'_>,
-    ) -> (u64, Option<WatchGuard>) {
+    ) -> Option<WatchGuard> {
         self.is_primary = true;
-        let result = if self.transaction.is_some() {
+        let watch = if self.transaction.is_some() {
             let started_at = self.meter.start();
             let watch = transaction::exec_on_primary(self, store);
             self.meter.stop(first, started_at);
             parser.pop();
-            (1, watch)
+            watch
         } else {
-            let is_in_round = self.server.leader_inbox.is_some();
-            let run = |session: &mut Self, command, args: Args<'_>, store: &mut Writer<'_>| {
-                session.run_atomically(command, args, store);
-                // A blocked pop gets an element before the next command can take it.
-                if !is_in_round {
-                    store.drive_atomic();
-                }
-            };
-            let done =
-                self.run_write_batch(first, parser, store, |_, next, _| next.takes_lock(), run);
-            (done, None)
+            let is_eligible = |_: &Self, next: &CommandSpec, _: Args<'_>| next.takes_lock();
+            self.run_write_batch(first, parser, store, is_eligible, Self::run_atomically);
+            None
         };
         self.is_primary = false;
-        result
+        watch
     }
 
     /// Runs the batch that [awaits a round](Routing::awaits_round), and as many further requests as
@@ -242,7 +203,7 @@ impl Session {
         let first = self.routing.awaits_round.take()?;
         let (mark, last_seq) = (self.out.mark(), store.last_seq());
         let (popped, started_at) = (parser.popped(), Instant::now());
-        let (_, watch) = self.run_as_primary(first, parser, store);
+        let watch = self.run_as_primary(first, parser, store);
         while parser.has_request()
             && self.can_continue()
             && self.blocked.is_none()
@@ -380,47 +341,17 @@ impl Session {
 }
 
 impl ServerState {
-    /// Runs `write` under the state lock if this node is the primary and may serve.
-    pub(super) fn write_as_primary<T>(
-        &self,
-        write: impl FnOnce(&mut Writer<'_>) -> T,
-    ) -> Attempt<T> {
-        self.store
-            .write_and_send(|store| match store.begin_primary_batch() {
-                PrimaryStatus::Serving => {
-                    let result = write(store);
-                    store.end_primary_batch();
-                    Ok(result)
-                }
-                status => Err(status),
-            })
-    }
-
-    /// Performs one step of a long write, such as `FLUSHALL`. With `as_primary`, waits for the lease
-    /// or for a round.
+    /// Performs one step of a long write, such as `FLUSHALL`. With `as_primary`, waits for a round.
     pub(super) async fn write_slice<T: Send + 'static>(
         &self,
         as_primary: bool,
-        write: impl Fn(&mut Writer<'_>) -> T + Send + 'static,
+        write: impl FnOnce(&mut Writer<'_>) -> T + Send + 'static,
     ) -> RespResult<T> {
         if !as_primary {
             return Ok(self.store.write_fair(write));
         }
-        if let Some(inbox) = &self.leader_inbox {
-            let (result, confirmation) = inbox.run(write).await.ok_or(PRIMARY_CHANGED)?;
-            return confirmation.await.map(|()| result).or(Err(OUTCOME_UNKNOWN));
-        }
-        let deadline = Instant::now() + self.settings.limits.home_wait;
-        let mut backoff = RETRY_BACKOFF;
-        loop {
-            match self.write_as_primary(&write) {
-                Ok(result) => return Ok(result),
-                Err(PrimaryStatus::Pending) if Instant::now() < deadline => {
-                    sleep(backoff.next_span()).await;
-                }
-                Err(_) => return Err(PRIMARY_CHANGED),
-            }
-        }
+        let (result, confirmation) = self.leader_inbox.run(write).await.ok_or(PRIMARY_CHANGED)?;
+        confirmation.await.map(|()| result).or(Err(OUTCOME_UNKNOWN))
     }
 
     /// Orders what this node writes and publishes next after the commands that it has forwarded.

@@ -1,22 +1,20 @@
-//! Execution of the commands that other nodes forward to the primary.
+//! Execution of the commands that sessions forward to the primary.
 //!
 //! It runs on the node's thread, which receives the requests, so that a batch costs no thread
-//! switch. A request never waits for the lease: a node that cannot serve says so at once, and the
-//! client's node retries. Commands that were delayed by a pause of this node are therefore not
-//! executed after their client has been told that they failed.
+//! switch. A node that does not lead says so at once, and the client's node retries. Every node runs
+//! this service, because any voter can become the leader.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use futures::future::OptionFuture;
 use headcount_cluster::NodeId;
 use headcount_cluster::primitives::codec;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::forward::{Reply, Request, batch_bytes};
-use super::rounds::{LeaderInbox, Rounds, Submission};
+use super::rounds::{Rounds, Submission};
 use crate::ServerState;
 use crate::acl::Permissions;
 use crate::connection::session::Session;
@@ -59,7 +57,9 @@ pub(crate) async fn serve(server: Arc<ServerState>) {
     let Ok(_serving) = dispatcher.serve(RESP_REQUEST, receiver).await else {
         return;
     };
-    let mut inbox = (server.leader_inbox.as_ref()).and_then(LeaderInbox::take_receiver);
+    let Some(mut inbox) = server.leader_inbox.take_receiver() else {
+        return;
+    };
     let (rounds, executing) = Rounds::new(server.store.clone());
     let (me, idle) = (server.node.me().node, RefCell::default());
     let service = Rc::new(Service {
@@ -71,14 +71,11 @@ pub(crate) async fn serve(server: Arc<ServerState>) {
     running.spawn_local(executing);
     loop {
         while running.try_join_next().is_some() {}
-        let (service, submitted) = (
-            Rc::clone(&service),
-            inbox.as_mut().map(mpsc::UnboundedReceiver::recv),
-        );
+        let service = Rc::clone(&service);
         tokio::select! {
             biased;
             Some(request) = queued.recv() => drop(running.spawn_local(service.answer_peer(request))),
-            Some(Some(submission)) = OptionFuture::from(submitted) => match submission {
+            Some(submission) = inbox.recv() => match submission {
                 Submission::Job(job) => service.rounds.submit(job),
                 Submission::Batch(request, sender) => {
                     let me = me.clone();

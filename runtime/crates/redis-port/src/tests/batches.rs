@@ -27,6 +27,11 @@ fn a_forwarded_batch_ends_once_it_has_written_a_mebibyte() {
                 parser.read_buffer().extend_from_slice(command.as_bytes());
             }
             session.execute_all(&mut parser).await;
+            drop(
+                primary.store.write(|store| {
+                    store.run_round(|store| session.stage_batch(&mut parser, store))
+                }),
+            );
             executed = parser.popped();
             executed > 0
         })

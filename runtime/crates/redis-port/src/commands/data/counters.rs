@@ -1,4 +1,4 @@
-//! `INCR`, `DECR`, `INCRBY`, `DECRBY` and `HINCRBY`. They run atomically on the key's home node, so
+//! `INCR`, `DECR`, `INCRBY`, `DECRBY` and `HINCRBY`. They run atomically on the leader, so
 //! concurrent increments return distinct results.
 
 use crate::commands::prelude::*;

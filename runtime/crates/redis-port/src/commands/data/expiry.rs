@@ -86,7 +86,7 @@ impl TimeUnit {
     }
 
     /// Like [`positive_deadline`](Self::positive_deadline), but a relative time starts when the
-    /// key's home node executes the command.
+    /// leader executes the command.
     pub(super) fn set_expiry(
         self,
         command: &'static str,

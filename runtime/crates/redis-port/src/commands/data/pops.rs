@@ -1,4 +1,4 @@
-//! Pops from lists, sets and sorted sets. The key's home node gives each element to one client.
+//! Pops from lists, sets and sorted sets. The leader gives each element to one client.
 //!
 //! The primary executes each command in one step: see `primary_pops`. Otherwise a pop with a count
 //! is a sequence of single pops, so another client may take elements in between. The client
@@ -187,7 +187,7 @@ fn block(
     });
 }
 
-/// The home node has no sorted index, so this node chooses the member, and the home node pops it if
+/// The leader has no sorted index, so this node chooses the member, and the leader pops it if
 /// its score is unchanged.
 fn zpop(call: WriteContext<'_>, args: Args<'_>, is_highest: bool) -> RespResult {
     let count = match args {
@@ -241,7 +241,7 @@ fn zpop(call: WriteContext<'_>, args: Args<'_>, is_highest: bool) -> RespResult 
 }
 
 /// Pops the highest or lowest member. The outer error comes from the sorted index, the inner one
-/// from the home node.
+/// from the leader.
 async fn pop_min_or_max(
     server: &ServerState,
     key: &Blob,

@@ -1,5 +1,5 @@
 //! String commands. A plain `SET` is a local last-writer-wins write. A write that depends on the
-//! previous value runs on the key's home node.
+//! previous value runs on the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,6 +1,6 @@
 //! Stream commands, without consumer groups.
 //!
-//! `XADD` runs on the key's home node, which assigns the ids. The other commands use the local
+//! `XADD` runs on the leader, which assigns the ids. The other commands use the local
 //! replica, where entries arrive in the order of their ids.
 
 mod stream_arguments;
