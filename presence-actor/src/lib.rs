@@ -36,7 +36,6 @@ pub mod internal {
     pub use crate::format::encoding::award_record;
     pub use crate::format::encoding::stream::{StreamEntry, StreamTotals};
     pub use crate::protocol::Voters;
-    pub use crate::protocol::atomic::primary::PrimaryStatus;
     pub use crate::protocol::replication::write_mark::WriteMark;
     pub use crate::pubsub::glob::matches;
     pub use crate::pubsub::listener::{ListenerMessage, MessageListener, SHARD_PREFIX};

@@ -18,8 +18,8 @@ use crate::telemetry::health::DiskSpace;
 pub struct DiskSources {
     /// For the data file.
     pub journal: JournalSource,
-    /// For the Raft log, unless the node neither uses nor has one.
-    pub log: Option<LogSource>,
+    /// For the Raft log.
+    pub log: LogSource,
     /// Whether the stored log was ignored, because it does not fit the data.
     pub is_log_ignored: bool,
 }
@@ -131,11 +131,9 @@ pub trait DiskBudget {
 }
 
 fn exchange_space(state: &mut State, budget: &Mutex<impl DiskBudget>) {
-    if state.requires_majority() {
-        let mut budget = budget.lock();
-        state.handle_disk_space(budget.update(state));
-        if state.is_out_of_disk_space() {
-            budget.set_draining();
-        }
+    let mut budget = budget.lock();
+    state.handle_disk_space(budget.update(state));
+    if state.is_out_of_disk_space() {
+        budget.set_draining();
     }
 }

@@ -29,21 +29,19 @@ impl Driver {
         Self::with_state(State::clustered(me, limits, clock.now(), seed), clock)
     }
 
-    /// Creates the state from a node's data file and Raft log, which were read at `read_at`.
+    /// Creates the state from a node's data file and Raft log.
     pub fn restore(
         me: &Member,
         data: Restore,
         log: StoredLog,
-        read_at: WallMs,
         clock: Arc<dyn WallClock>,
     ) -> (Self, DiskSources) {
         let mut state = data.finish(me);
         let is_log_ignored = !state.open_log(log);
-        let writes_log = state.requires_majority() || state.retire_log(read_at);
         let driver = Self::with_state(state, clock);
         let sources = DiskSources {
             journal: JournalSource(Arc::clone(&driver.0)),
-            log: writes_log.then(|| LogSource(Arc::clone(&driver.0))),
+            log: LogSource(Arc::clone(&driver.0)),
             is_log_ignored,
         };
         (driver, sources)
@@ -98,7 +96,7 @@ impl Protocol<'_> {
         handle_frame(from: Origin, payload: &Bytes) now -> Result<(), CodecError>;
         handle_backlog() now -> Result<bool, CodecError>;
         drive_atomic() now;
-        has_atomic_work() now -> bool;
+        has_atomic_work() -> bool;
         // Time
         handle_gossip() now;
         reset_read_quorum();

@@ -17,8 +17,8 @@ use headcount_cluster::{NodeId, Origin, WallMs};
 use super::handle::{AtomicCall, ClusterPresence};
 use crate::internal::{
     AtomicCommand, AtomicReply, Blob, ClientSession, ClientSlot, Database, ElementKey, End,
-    KeyDump, ListEdit, Loaded, MessageListener, NotificationFlags, PrimaryStatus, SetExpiry,
-    StreamId, StreamTrim, StreamView, SubscriptionId, Table, WriteMark,
+    KeyDump, ListEdit, Loaded, MessageListener, NotificationFlags, SetExpiry, StreamId, StreamTrim,
+    StreamView, SubscriptionId, Table, WriteMark,
 };
 use crate::protocol::{Confirmation, RoundStart, StartupWait, State};
 use crate::pubsub::direct::{DirectMessage, Route, SendOutcome};
@@ -136,9 +136,7 @@ impl<S: Deref<Target = State>> Locked<S> {
         is_primary() -> bool;
         view_changes() -> u64;
         is_own_name(node: &NodeId) -> bool;
-        requires_majority() -> bool;
         may_overlap_calls() -> bool;
-        can_read_as_primary(now: WallMs) -> bool;
         is_linked(node: &NodeId) -> Option<bool>;
         is_congested(node: &NodeId, bytes: usize) -> bool;
         redis_addresses() -> impl Iterator<Item = (&NodeId, (String, u16), bool)>;
@@ -229,7 +227,7 @@ impl Writer<'_> {
     }
 
     delegate! { self: &mut Self => self.state;
-        // Writes that also concern home nodes
+        // Writes that also concern atomic commands
         remove_elements(key: Key<'_>, elements: &[ElementKey]) now;
         claim_elements(key: Key<'_>, elements: &[ElementKey]) now;
         edit_list(key: Key<'_>, at: ElementKey, edit: ListEdit, value: &[u8]) now -> Result<()>;
@@ -238,9 +236,7 @@ impl Writer<'_> {
         drive_atomic() now;
         mark_writes() -> WriteMark;
         // Primary mode
-        begin_primary_batch() now -> PrimaryStatus;
         execute_as_primary(command: &AtomicCommand) now -> Result<AtomicReply>;
-        end_primary_batch();
         confirm_round() -> Confirmation;
         order_after_primary();
         set_redis_address(address: SocketAddr, host: Option<(String, u16)>);

@@ -23,7 +23,7 @@ use crate::format::subscription_kind::SubscriptionKind;
 use crate::telemetry::health::SlowCause;
 use crate::types::limits::{MAX_POSITION, MAX_SEQUENCE};
 
-/// How many operations of other homes a call may name. A caller that depends on more writes a fence
+/// How many operations of leaders a call may name. A caller that depends on more writes a fence
 /// instead.
 pub(crate) const MAX_DEPENDENCIES: usize = 4;
 
@@ -34,15 +34,6 @@ pub(crate) struct ProbeReply {
     pub(crate) disk_ms: u64,
     /// For how long the sender's thread has not run when it was due, since its start.
     pub(crate) stalled_ms: u64,
-}
-
-/// What a home node asks for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LeaseTerms {
-    pub(crate) number: u64,
-    pub(crate) view: u64,
-    /// The latest timestamp that it uses in that view.
-    pub(crate) until: Hlc,
 }
 
 /// A version vector on the wire.
@@ -148,8 +139,8 @@ pub(crate) enum Frame {
         parts: u64,
         last: Option<KnownVersions>,
     },
-    /// Asks a home node to execute a command once it has applied the caller's operations up to
-    /// `after`, and `dependencies`: the writes that other home nodes made for the caller.
+    /// Asks the leader to execute a command once it has applied the caller's operations up to
+    /// `after`, and `dependencies`: the writes that leaders made for the caller.
     AtomicRequest {
         number: u64,
         command: AtomicCommand,
@@ -184,16 +175,9 @@ pub(crate) enum Frame {
     CancelWait {
         number: u64,
     },
-    /// Requests a lease: the receiver is to hold this view, and no other, for the lease period.
-    LeaseRequest(LeaseTerms),
-    /// Grants the lease with the sender's version vector, or refuses it with `None`. Home nodes of
-    /// other views may have used timestamps up to `used`.
-    LeaseReply {
-        number: u64,
-        vector: Option<WireVector>,
-        used: Hlc,
-    },
-    /// This and the next three are retired. They keep their numbers.
+    /// This and the next five are retired. They keep their numbers.
+    LeaseRequest,
+    LeaseReply,
     LeaseExpired,
     PopsRequest,
     PopsReply,
@@ -290,8 +274,8 @@ pub(crate) enum Frame {
     ReceiptRequest {
         is_last: bool,
     },
-    /// A `LeaseRequest` from a home node that is serving. Its grant has an empty vector.
-    LeaseRenewal(LeaseTerms),
+    /// Retired. It keeps its number.
+    LeaseRenewal,
     /// Asks for a `ProbeReply`. `verdict` says why the sender finds the receiver slow, if it does.
     Probe {
         verdict: Option<SlowCause>,
@@ -476,10 +460,6 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::ExpiryReport {
             report: ExpiryReport { vector, .. },
             ..
-        }
-        | Frame::LeaseReply {
-            vector: Some(vector),
-            ..
         } => {
             vector
                 .iter()
@@ -538,8 +518,8 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::Gone { .. }
         | Frame::SnapshotRequest { .. }
         | Frame::SnapshotRefused { .. }
-        | Frame::LeaseRequest(_)
-        | Frame::LeaseRenewal(_)
+        | Frame::LeaseRequest
+        | Frame::LeaseRenewal
         | Frame::Probe { .. }
         | Frame::ProbeReply(_)
         | Frame::Slow(_)
@@ -548,7 +528,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::EarlierPublishes
         | Frame::PublishQuery { .. }
         | Frame::PublishReport { .. }
-        | Frame::LeaseReply { vector: None, .. }
+        | Frame::LeaseReply
         | Frame::Vote
         | Frame::Confirmed
         | Frame::LeaseExpired
@@ -803,22 +783,8 @@ mod tests {
                 18,
             ),
             (Frame::CancelWait { number: 1 }, 19),
-            (
-                Frame::LeaseRequest(LeaseTerms {
-                    number: 1,
-                    view: 1,
-                    until: Hlc(1),
-                }),
-                20,
-            ),
-            (
-                Frame::LeaseReply {
-                    number: 1,
-                    vector: None,
-                    used: Hlc(1),
-                },
-                21,
-            ),
+            (Frame::LeaseRequest, 20),
+            (Frame::LeaseReply, 21),
             (Frame::LeaseExpired, 22),
             (Frame::PopsRequest, 23),
             (Frame::PopsReply, 24),

@@ -1,4 +1,5 @@
-//! The driver of atomic commands: lets either leases or Raft decide when queued calls are executed.
+//! The driver of atomic commands: lets Raft decide when queued calls are executed, unless the node
+//! is standalone.
 //!
 //! It is above both [`atomic`](super::atomic) and [`consensus`](super::consensus), so that the first
 //! need not know the second.
@@ -12,15 +13,14 @@ impl State {
     /// one slice at a time.
     #[inline]
     pub fn drive_atomic(&mut self, now: WallMs) {
-        if self.atomic.needs_poll || self.has_atomic_work(now) {
+        if self.atomic.needs_poll || self.has_atomic_work() {
             self.drive_atomic_slice(now);
         }
     }
 
     fn drive_atomic_slice(&mut self, now: WallMs) {
         let mut budget = self.batch_sizes.slice_entries;
-        while std::mem::take(&mut self.atomic.needs_poll) || self.has_atomic_work(now) && budget > 0
-        {
+        while std::mem::take(&mut self.atomic.needs_poll) || self.has_atomic_work() && budget > 0 {
             budget = self.drive_atomic_once(budget, now);
         }
     }
@@ -28,30 +28,25 @@ impl State {
     #[cold] // beside all the writes after which there is nothing to do
     fn drive_atomic_once(&mut self, budget: usize, now: WallMs) -> usize {
         self.advance_calls(now);
-        if self.requires_majority() {
-            self.drive_consensus(budget, now)
-        } else {
+        if self.is_standalone() {
             self.execute_queued(budget, now)
+        } else {
+            self.drive_consensus(budget, now)
         }
     }
 
     /// Whether there is something to do without a new input.
     #[inline]
-    pub(crate) fn has_atomic_work(&mut self, now: WallMs) -> bool {
+    pub(crate) fn has_atomic_work(&self) -> bool {
         self.can_advance_calls()
-            || if self.requires_majority() {
-                self.has_round_to_start()
-            } else {
-                self.can_execute_with_lease(now)
-            }
+            || self.has_round_to_start()
+            || self.is_standalone() && self.next_queued().is_some()
     }
 
     /// Periodic work of a gossip round.
     pub(crate) fn atomic_round(&mut self, now: WallMs) {
-        if self.requires_majority() {
+        if !self.is_standalone() {
             self.consensus_round();
-        } else {
-            self.lease_round(now);
         }
         self.calls_round(now);
     }

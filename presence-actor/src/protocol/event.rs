@@ -84,11 +84,6 @@ pub enum StateEvent {
         /// The peer.
         peer: NodeId,
     },
-    /// This node serves as a home node without some nodes of its view, which do not respond.
-    ServingWithoutPeers {
-        /// The unresponsive nodes.
-        unresponsive: Vec<NodeId>,
-    },
     /// This node has fallen behind a peer, its lag has begun to grow, or with `None` it has caught up.
     Lagging(Option<Lag>),
     /// This node became ready although it could not get within a second of its peers.

@@ -53,7 +53,6 @@ impl State {
             ClusterEvent::Reincarnated { new, .. } => self.handle_reincarnated(new, now),
             ClusterEvent::SeedsTried { accepted } => self.handle_seeds_tried(*accepted),
             ClusterEvent::ClockCompared => self.handle_clock_compared(now),
-            ClusterEvent::ClockJumped => self.discard_held_leases(now),
             ClusterEvent::StrangerIgnored => self.handle_stranger_ignored(),
             ClusterEvent::Refused => self.handle_refused(),
             ClusterEvent::Alone { tried, has_seeds } => {
@@ -64,6 +63,7 @@ impl State {
             ClusterEvent::Identified(identity) => self.handle_identified(identity, now),
             ClusterEvent::Frame { .. }
             | ClusterEvent::LinkWritable { .. }
+            | ClusterEvent::ClockJumped
             | ClusterEvent::Incompatible
             | ClusterEvent::Superseded { .. } => {}
         }
@@ -252,24 +252,19 @@ impl State {
         }
     }
 
-    /// Whether no other side of a partition can be larger than this node's, or as large and running.
-    /// With `majority`, only the voters count.
+    /// Whether there is a leader, or can be one.
     pub fn sees_majority(&self) -> bool {
-        if self.requires_majority() {
-            return !self.lacks_majority();
-        }
-        self.peers.sees_majority() && !self.awaits_most_files()
+        !self.lacks_majority()
     }
 
-    /// Whether at least half of the members that may be running are Down. Always `false` with
-    /// `majority`, where the log decides what is confirmed.
+    /// Always `false`, because the log decides what is confirmed.
     pub fn may_be_cut_off(&self) -> bool {
-        !self.requires_majority() && self.peers.may_be_cut_off()
+        false
     }
 
-    /// Whether more than half of them are.
+    /// Always `false`, because the log decides what is confirmed.
     pub fn is_outnumbered(&self) -> bool {
-        !self.requires_majority() && self.peers.is_outnumbered()
+        false
     }
 
     /// The nodes that are Up or are about to be Up again, this one included.

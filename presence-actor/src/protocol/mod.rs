@@ -226,7 +226,7 @@ impl State {
 
     /// Describes the visible contents of a key. Returns `None` if the key does not exist.
     pub fn inspect(&self, key: &[u8], limit: InspectLimits, now: WallMs) -> Option<KeyInfo> {
-        self.describe_key(key, self.home_of(key), limit, now)
+        self.describe_key(key, self.executor(), limit, now)
     }
 
     /// The keys that this node recently wrote most and the topics that it published to most, each
@@ -317,9 +317,8 @@ impl State {
         self.measure_lag(now);
         self.replica.notify_watchers(None, now);
         self.handle_time(now);
-        self.renew_lease(now);
         self.drive_atomic(now);
-        let due = self.keyspace.deadlines.is_due(now) || self.has_atomic_work(now);
+        let due = self.keyspace.deadlines.is_due(now) || self.has_atomic_work();
         due || self.has_backlog()
             || has_pubsub_work
             || !self.pending_purge.is_empty()

@@ -1,7 +1,7 @@
 //! Tools: the temporary nodes of `backup`, `export`, `restore` and `import`.
 //!
 //! Invariant: a tool has a replica, but changes no decision of the cluster. No rule counts it, and it
-//! never reports that it is ready, so it is neither a home node nor a joining node's source. It
+//! never reports that it is ready, so it is neither a voter nor a joining node's source. It
 //! loads whatever its peers have, and then reports any [`Outage`] to its command.
 
 use std::collections::BTreeSet;
@@ -57,7 +57,7 @@ impl State {
             Some(Outage::NoNode)
         } else if loaded().next().is_none() {
             Some(Outage::NotReady)
-        } else if self.requires_majority() {
+        } else if !self.is_standalone() {
             let has_leader = loaded().any(|it| Some(it.member.origin()) == self.leader());
             (!has_leader).then_some(Outage::NoLeader)
         } else {

@@ -23,7 +23,7 @@ pub(crate) mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use headcount_cluster::{Hlc, HlcClock, Member, NodeId, Origin, WallMs};
+use headcount_cluster::{HlcClock, Member, NodeId, Origin, WallMs};
 
 use self::reads::presence_queries::Indexer;
 use self::sessions::client_sessions::ClientSessions;
@@ -40,7 +40,6 @@ use crate::telemetry::stalls::Stalls;
 use crate::telemetry::uptime::UptimeClock;
 use crate::types::database::Database;
 use crate::types::limits::Limits;
-use crate::types::message_id::MessageId;
 use origin::Origins;
 use sessions::session_numbers::SessionNumbers;
 use store::accounting::index_memory::IndexMemory;
@@ -98,11 +97,6 @@ pub struct Replica {
     pub(crate) has_logged: bool,
     /// Output for atomic commands. A command writes at most one such operation.
     pub(crate) atomic_write: Option<AtomicWrite>,
-    /// Input for atomic commands: a timestamp above all that earlier home nodes may have used.
-    pub(crate) earliest_stamp: Hlc,
-    /// Input for the primary's writes, while it executes commands: the latest timestamp that its
-    /// lease allows.
-    pub(crate) latest_primary_stamp: Option<Hlc>,
     transaction: TransactionStage,
     /// During a round, its encoded operations.
     round_ops: Option<Vec<u8>>,
@@ -110,8 +104,6 @@ pub struct Replica {
     ignores_memory_limit: bool,
     /// Input for writes that add data: a voter whose full volume makes them fail.
     pub(crate) disk_refusal: Option<NodeId>,
-    /// The lower bound of the last id that was generated for a history or a stream.
-    id_floor: MessageId,
     /// What home nodes have written for this node since its last [`fence`](writes::fence).
     pub(crate) unfenced: WireVector,
     /// Output for keyspace notifications: the expired keys that this node has removed.
@@ -160,14 +152,11 @@ impl Replica {
             changes_missed: 0,
             has_logged: false,
             atomic_write: None,
-            earliest_stamp: Hlc::default(),
-            latest_primary_stamp: None,
             transaction: TransactionStage::None,
             round_ops: None,
             staged_bytes: 0,
             ignores_memory_limit: false,
             disk_refusal: None,
-            id_floor: MessageId::ZERO,
             unfenced: WireVector::new(),
             removed_expired: Vec::new(),
             journal: None,

@@ -44,15 +44,14 @@ impl StallLength {
 }
 
 impl Stalls {
-    /// Notes that the process is running. Returns the stall that has just ended, usually zero.
-    pub(crate) fn record_work(&mut self, now: WallMs) -> Duration {
+    /// Notes that the process is running.
+    pub(crate) fn record_work(&mut self, now: WallMs) {
         let stall = self.current(now);
         self.last_work_at = Some(now);
         self.total = self.total.saturating_add(stall);
         for length in StallLength::ALL.into_iter().filter(|it| stall > it.min()) {
             self.ended_at[length as usize] = Some(now);
         }
-        stall
     }
 
     /// The sum of all stalls.

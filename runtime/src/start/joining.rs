@@ -128,7 +128,7 @@ impl JoinConfig {
         bound.config.stored_identity = Some(restore.identity());
         let (cluster, events) = Cluster::join(bound).await?;
         let log = consensus.take_stored();
-        let (driver, sources) = Driver::restore(&cluster.me(), restore, log, now, cluster.clock());
+        let (driver, sources) = Driver::restore(&cluster.me(), restore, log, cluster.clock());
         if sources.is_log_ignored {
             consensus.warn_of_older_data();
         }
@@ -136,7 +136,7 @@ impl JoinConfig {
             merger: unused.map(|it| FileMerger::new(it, &driver)),
             kept: None,
             driver,
-            consensus: sources.log.map(|source| (consensus, source)),
+            consensus: Some((consensus, sources.log)),
             cluster,
             events,
             file: Some((file, sources.journal)),

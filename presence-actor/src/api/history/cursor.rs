@@ -3,8 +3,8 @@
 //! Invariant: every message after the starting id and up to the cursor was delivered once, or a gap
 //! was reported.
 //!
-//! Each message names its predecessor, so the messages normally form one chain. A partition splits
-//! it into *branches*, and a loss of data starts a new one. A message that continues no branch that
+//! Each message names its predecessor, so the messages normally form one chain. The leaders of two
+//! generations split it into *branches*, and a loss of data starts a new one. A message that continues no branch that
 //! the subscriber has read is therefore preceded by a gap.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -49,7 +49,7 @@ pub enum HistoryEvent {
     ///   restart without a `data_dir`.
     /// - It resumes from an id that is more than `max_clock_skew` in the future. It then starts at
     ///   the oldest message.
-    /// - With `home_requires = "any"`, a partition has healed in which both sides published. The
+    /// - A partition has healed in which both sides published, because a minority proceeded. The
     ///   messages of both are kept, and may have the same ids. This gap may be repeated on each
     ///   resume until a later message arrives.
     Gap,
@@ -88,8 +88,6 @@ pub(super) struct Cursor {
     events: VecDeque<HistoryEvent>,
     next: Next,
     ends_with_gap: bool,
-    /// Whether a message that arrives behind the cursor may have been acknowledged.
-    reports_late_messages: bool,
 }
 
 impl Cursor {
@@ -104,7 +102,6 @@ impl Cursor {
             events: VecDeque::new(),
             next: Next::Batch,
             ends_with_gap: false,
-            reports_late_messages: false,
         }
     }
 
@@ -139,7 +136,6 @@ impl Cursor {
         self.position = self.start;
         self.tips = vec![self.start];
         self.review = (resumed > Some(MessageId::ZERO)).then_some(Review::Resumed);
-        self.reports_late_messages = !state.requires_majority();
         let is_old = now.since_ms(self.start.time()) >= HISTORY_LINGER.as_millis() as u64;
         if resumed != after || self.start > newest && is_old {
             self.handle_lost_start();
@@ -174,10 +170,7 @@ impl Cursor {
         } else if message.id <= self.start {
             // The replica may only be catching up with the subscriber.
             self.review.get_or_insert(Review::Changed);
-        } else if self.reports_late_messages
-            && message.id <= self.position
-            && !self.is_in_batch(&message)
-        {
+        } else if message.id <= self.position && !self.is_in_batch(&message) {
             self.extend_branch(&message);
             self.report_gap();
         }
@@ -211,7 +204,7 @@ impl Cursor {
             // The key may have expired, and the watch has reported what was unread then.
             self.add_tip(MessageId::ZERO);
         }
-        if let Some(review) = review.filter(|_| self.reports_late_messages) {
+        if let Some(review) = review {
             for tip in self.unread_tips(stored.map(|(_, it)| it)) {
                 let seen_at = self.first_seen(known, tip, newest.max(MessageId::first_at(now)));
                 if review == Review::Changed || self.start <= seen_at {

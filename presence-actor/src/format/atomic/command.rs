@@ -133,8 +133,8 @@ impl AtomicReply {
 /// Why a home node did not execute a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Rejection {
-    /// In the receiver's view, another node is the key's home.
-    NotHome,
+    /// The receiver is not the leader.
+    NotLeader,
     /// The caller cancelled the command before it was executed.
     Cancelled,
     TryAgain(TryAgain),
@@ -185,7 +185,7 @@ impl Rejection {
     /// Converts to the error that the caller of a command on `key` receives.
     pub(crate) fn into_error(self, key: &Blob, home: &str) -> Error {
         match self {
-            Self::NotHome | Self::Cancelled => Error::TryAgain(TryAgain::NoAnswer),
+            Self::NotLeader | Self::Cancelled => Error::TryAgain(TryAgain::NoAnswer),
             Self::TryAgain(why) => Error::TryAgain(why),
             Self::WrongType { found, needed } => Error::WrongType {
                 key: key.to_bytes(),

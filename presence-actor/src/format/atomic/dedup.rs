@@ -101,13 +101,6 @@ impl ReplyCache {
         self.callers.get(&caller).is_some_and(has_reply)
     }
 
-    /// Whether the given home node is known to have executed a call.
-    pub(crate) fn contains_from(&self, caller: Origin, number: u64, home: Origin) -> bool {
-        self.callers
-            .get(&caller)
-            .is_some_and(|replies| replies.records.contains_key(&(number, home)))
-    }
-
     /// Whether the caller has reported that it no longer needs the result.
     pub(crate) fn is_acked(&self, caller: Origin, number: u64) -> bool {
         self.callers

@@ -1,11 +1,9 @@
-//! Blocking pops. Callers wait at the home nodes of their keys, and the longest-waiting caller gets
-//! the next element.
+//! Blocking pops. Callers wait at the leader, and the longest-waiting caller gets the next element.
 //!
-//! A home node with an element *offers* it to the first caller in the queue, which then pops it
-//! with an ordinary call. All guarantees of pops therefore apply. A caller waiting on keys at
-//! several home nodes accepts the offer for the first of its keys and withdraws from the others.
-//! When home nodes change, the caller registers with the new ones. It keeps its position, because
-//! the queue is ordered by the time the wait began.
+//! When the leader has an element, it *offers* it to the first caller in the queue, which then pops
+//! it with an ordinary call. All guarantees of pops therefore apply. When the leader changes, the
+//! caller registers with the new one. It keeps its position, because the queue is ordered by the time
+//! the wait began.
 //!
 //! However short its timeout, a blocking pop first learns whether its lists are empty. It returns
 //! no element only if it has removed none.
@@ -29,7 +27,7 @@ use crate::types::limits::MAX_WAITERS_PER_CALLER;
 /// A key and the element popped from it, or `None` on timeout.
 pub(crate) type BlockingPopReply = Option<(Blob, Blob)>;
 
-/// A home node's latest response to a blocking pop.
+/// The leader's latest response to a blocking pop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum OfferState {
     Pending,
@@ -37,11 +35,10 @@ enum OfferState {
     Offered(Blob),
 }
 
-/// A blocking pop's registration at one home node.
+/// A blocking pop's registration at a leader.
 #[derive(Debug)]
-struct HomeRegistration {
-    /// The keys that it waits for at that node.
-    keys: Vec<Blob>,
+struct Registration {
+    leader: Origin,
     offer: OfferState,
 }
 
@@ -51,12 +48,12 @@ struct BlockingPop {
     end: End,
     keys: Vec<Blob>,
     since: WallMs,
-    homes: BTreeMap<Origin, HomeRegistration>,
+    registration: Option<Registration>,
     /// The key from which an offered element is being popped.
     claim: Option<Blob>,
     /// Whether the wait has timed out. The result of a claim in progress is still delivered.
     timed_out: bool,
-    /// Whether the home nodes have had no element for it at some time.
+    /// Whether a leader has had no element for it at some time.
     has_found_nothing: bool,
     /// Whether a claim has failed, and so may have removed an element that is yet to be requeued.
     has_failed_claim: bool,
@@ -103,7 +100,7 @@ impl State {
                 end,
                 keys,
                 since: now,
-                homes: BTreeMap::new(),
+                registration: None,
                 claim: None,
                 timed_out: false,
                 has_found_nothing: false,
@@ -140,7 +137,7 @@ impl State {
         let Some(wait) = wait.filter(|wait| wait.timed_out && wait.claim.is_none()) else {
             return;
         };
-        let may_requeue = self.atomic.requeue.len() > 0 || self.atomic.calls.has_unreported_pops();
+        let may_requeue = self.atomic.requeue.len() > 0;
         if wait.has_failed_claim && (may_requeue || !wait.has_found_nothing) {
             self.finish_blocking_pop(number, Err(Error::TryAgain(TryAgain::NoAnswer)));
         } else if wait.has_found_nothing {
@@ -168,15 +165,18 @@ impl State {
         outcome: Result<BlockingPopReply>,
     ) -> Option<Result<BlockingPopReply>> {
         let wait = self.atomic.blocking_pops.by_number.remove(&number)?;
-        for home in wait.homes.into_keys() {
-            self.send_atomic(home, Frame::CancelWait { number });
-        }
+        self.unregister(number, wait.registration);
         self.wake_atomic();
         wait.reply_to.send(outcome).err()
     }
 
-    /// Registers blocking pops with their current home nodes, and withdraws them from previous
-    /// ones.
+    fn unregister(&mut self, number: u64, registration: Option<Registration>) {
+        if let Some(Registration { leader, .. }) = registration {
+            self.send_atomic(leader, Frame::CancelWait { number });
+        }
+    }
+
+    /// Registers with the leader the blocking pops that it does not have.
     pub(super) fn register_blocking_pops(&mut self) {
         for number in self.blocking_pop_numbers() {
             self.register_blocking_pop(number);
@@ -189,123 +189,71 @@ impl State {
     }
 
     fn register_blocking_pop(&mut self, number: u64) {
-        let Some(wait) = self.atomic.blocking_pops.by_number.get(&number) else {
+        let wait = self.atomic.blocking_pops.by_number.get(&number);
+        let wait = wait.filter(|wait| wait.registration.is_none());
+        let (Some(wait), Some(leader)) = (wait, self.executor()) else {
             return;
         };
-        let since = wait.since;
-        let mut keys_of: BTreeMap<Origin, Vec<Blob>> = BTreeMap::new();
-        for key in &wait.keys {
-            if let Some(home) = self.home_of(key) {
-                keys_of.entry(home).or_default().push(key.clone());
-            }
+        let (keys, since) = (wait.keys.clone(), wait.since);
+        // The leader must not report an empty list to the caller that has just filled it.
+        let head = self.last_seq();
+        if let Some(peer) = self.peers.get_mut(leader) {
+            peer.push_first(head);
         }
-        let previous: Vec<Origin> = wait
-            .homes
-            .keys()
-            .filter(|home| !keys_of.contains_key(home))
-            .copied()
-            .collect();
-        keys_of.retain(|home, keys| {
-            wait.homes
-                .get(home)
-                .is_none_or(|registration| registration.keys != *keys)
-        });
-        for home in previous {
-            self.send_atomic(home, Frame::CancelWait { number });
-            if let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number) {
-                wait.homes.remove(&home);
-            }
-        }
-        for (home, keys) in keys_of {
-            // The home node must not report an empty list to the caller that has just filled it.
-            let head = self.last_seq();
-            if let Some(peer) = self.peers.get_mut(home) {
-                peer.push_first(head);
-            }
-            let sent = self.send_atomic(
-                home,
-                Frame::Wait {
-                    number,
-                    keys: keys.clone(),
-                    since,
-                },
-            );
-            if let (true, Some(wait)) = (sent, self.atomic.blocking_pops.by_number.get_mut(&number))
-            {
-                wait.homes.insert(
-                    home,
-                    HomeRegistration {
-                        keys,
-                        offer: OfferState::Pending,
-                    },
-                );
-            }
+        if self.send_atomic(
+            leader,
+            Frame::Wait {
+                number,
+                keys,
+                since,
+            },
+        ) && let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number)
+        {
+            let offer = OfferState::Pending;
+            wait.registration = Some(Registration { leader, offer });
         }
     }
 
     /// Discards the registrations at a peer, because they may have been lost.
-    pub(super) fn forget_registrations_at(&mut self, home: Origin) {
+    pub(super) fn forget_registrations_at(&mut self, peer: Origin) {
         for wait in self.atomic.blocking_pops.by_number.values_mut() {
-            wait.homes.remove(&home);
+            wait.registration.take_if(|it| it.leader == peer);
         }
     }
 
     pub(super) fn forget_all_registrations(&mut self) {
-        let mut withdrawn = Vec::new();
-        for (number, wait) in &mut self.atomic.blocking_pops.by_number {
-            let homes = std::mem::take(&mut wait.homes).into_keys();
-            withdrawn.extend(homes.map(|home| (home, *number)));
-        }
-        for (home, number) in withdrawn {
-            self.send_atomic(home, Frame::CancelWait { number });
+        let waits = self.atomic.blocking_pops.by_number.iter_mut();
+        let taken: Vec<_> = waits
+            .map(|(number, wait)| (*number, wait.registration.take()))
+            .collect();
+        for (number, registration) in taken {
+            self.unregister(number, registration);
         }
     }
 
-    /// Handles a home node's offer of an element, or its report that there is none yet.
+    /// Handles the leader's offer of an element, or its report that there is none yet.
     pub(crate) fn handle_offer(&mut self, from: Origin, number: u64, key: Option<Blob>) {
         let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number) else {
             self.send_atomic(from, Frame::CancelWait { number });
             return;
         };
-        if let Some(registration) = wait.homes.get_mut(&from) {
+        if let Some(registration) = wait.registration.as_mut().filter(|it| it.leader == from) {
             registration.offer = key.map_or(OfferState::Empty, OfferState::Offered);
             self.claim_offer(number);
             self.finish_if_timed_out(number);
         }
     }
 
-    /// Accepts the offer for the first key that has one, once the home nodes of all earlier keys
-    /// have reported that they have none.
+    /// Accepts the leader's offer, if there is one and no claim is in progress.
     fn claim_offer(&mut self, number: u64) {
-        let Some(wait) = self
-            .atomic
-            .blocking_pops
-            .by_number
-            .get(&number)
-            .filter(|wait| wait.claim.is_none())
-        else {
+        let wait = self.atomic.blocking_pops.by_number.get_mut(&number);
+        let Some(wait) = wait.filter(|wait| wait.claim.is_none()) else {
             return;
         };
-        let mut claimed = None;
-        let mut is_registered = true;
-        for key in &wait.keys {
-            let registration = self.home_of(key).and_then(|home| wait.homes.get(&home));
-            match registration.map(|registration| &registration.offer) {
-                Some(OfferState::Pending) => return,
-                Some(OfferState::Offered(offered)) if offered == key => {
-                    claimed = Some((wait.end, key.clone()));
-                    break;
-                }
-                Some(OfferState::Offered(_) | OfferState::Empty) => {}
-                None => is_registered = false,
-            }
-        }
-        let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number) else {
-            return;
-        };
-        let Some((end, key)) = claimed else {
-            wait.has_found_nothing |= is_registered;
-            return;
+        let (end, key) = match wait.registration.as_ref().map(|it| &it.offer) {
+            Some(OfferState::Offered(key)) if wait.keys.contains(key) => (wait.end, key.clone()),
+            Some(OfferState::Empty) => return wait.has_found_nothing = true,
+            Some(OfferState::Offered(_) | OfferState::Pending) | None => return,
         };
         wait.claim = Some(key.clone());
         self.begin_call(
@@ -331,8 +279,6 @@ impl State {
         let Some(key) = wait.claim.take() else {
             return Some(outcome);
         };
-        let home = self.home_of(&key);
-        let wait = self.atomic.blocking_pops.by_number.get_mut(&number)?;
         match outcome {
             Ok(Executed {
                 reply: AtomicReply::Value(value),
@@ -349,20 +295,18 @@ impl State {
             Err(error) if !matches!(error, Error::TryAgain(_)) => {
                 drop(self.finish_blocking_pop(number, Err(error)));
             }
-            // A non-blocking pop took the element, or another home node executed the claim.
+            // A non-blocking pop took the element, or another leader executed the claim.
             // Register again.
             Ok(_) => {
-                wait.homes.retain(|it, _| Some(*it) != home);
+                wait.registration = None;
                 self.register_blocking_pop(number);
             }
-            // Do not retry immediately, because an overloaded home node still is. Also withdraw
-            // from its queue, because it may no longer be the home node at the next attempt.
+            // Do not retry immediately, because an overloaded leader still is. Also withdraw
+            // from its queue, because it may no longer be the leader at the next attempt.
             Err(_) => {
                 wait.has_failed_claim = true;
-                if let Some(home) = home {
-                    wait.homes.remove(&home);
-                    self.send_atomic(home, Frame::CancelWait { number });
-                }
+                let registration = wait.registration.take();
+                self.unregister(number, registration);
             }
         }
         self.finish_if_timed_out(number);
@@ -381,7 +325,7 @@ struct Waiter {
     offered: Option<Blob>,
 }
 
-/// The blocking pops of all callers that wait at this node, as their keys' home.
+/// The blocking pops of all callers that wait at this node, as the leader.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     by_call: BTreeMap<(Origin, u64), Waiter>,

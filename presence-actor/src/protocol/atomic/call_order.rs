@@ -1,17 +1,12 @@
 //! The order of one node's atomic commands on one key: none takes effect after a later one.
 //!
-//! A caller pipelines its calls, and sends them again when the home node or the link changes. Three
-//! rules keep their order:
-//!
-//! 1. A node that is not the key's home node in its own view keeps the call until its view changes or
-//!    the caller withdraws it. If it rejected the call, it could accept the next one a moment later.
-//! 2. A caller withdraws its calls newest first, so a former home node executes a prefix of them.
-//! 3. A home node refuses a call if a later call on the key has written. That remains possible if the
-//!    call wrote nothing and its reply was lost, or if a leader lost it in an election.
+//! A caller pipelines its calls, and sends them again when the leader or the link changes. An earlier
+//! call can then be missing, if it wrote nothing and its reply was lost, or if a leader lost it in an
+//! election. So the leader refuses a call if a later call on the key has written.
 
 use std::collections::BTreeMap;
 
-use headcount_cluster::{Origin, WallMs};
+use headcount_cluster::Origin;
 
 use crate::format::atomic::KeyHash;
 use crate::protocol::State;
@@ -38,14 +33,6 @@ impl LatestWrites {
 }
 
 impl State {
-    /// Queues the misrouted calls of which this node has become the home node, and drops those that
-    /// a former home node has answered, which their caller does not withdraw.
-    pub(super) fn review_misrouted_calls(&mut self, now: WallMs) {
-        for (caller, request) in std::mem::take(&mut self.atomic.misrouted).into_calls() {
-            self.handle_call(caller, request, now);
-        }
-    }
-
     /// Forgets the writes before which all calls of their caller have ended.
     pub(super) fn prune_latest_writes(&mut self) {
         let (me, origins, atomic) = (self.origin(), &self.replica.origins, &mut self.atomic);

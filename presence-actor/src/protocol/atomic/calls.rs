@@ -1,22 +1,22 @@
-//! The caller's side of atomic commands: routing calls to home nodes and tracking their outcomes.
+//! The caller's side of atomic commands: routing calls to the leader and tracking their outcomes.
 //!
-//! A call keeps its number when it is resent, so a home node that already has its reply does not
+//! A call keeps its number when it is resent, so a leader that already has its reply does not
 //! execute it again. If an element is popped for a call whose caller is no longer waiting, the
-//! element is returned to its list. So no element is lost when a caller cancels, or when a home
-//! node that was presumed dead replies after another one has.
+//! element is returned to its list. So no element is lost when a caller cancels, or when the
+//! leaders of two generations both reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::channel::oneshot;
 use headcount_cluster::primitives::knobs::Knob;
 use headcount_cluster::{Origin, WallMs};
+use smallvec::SmallVec;
 
 use super::requeue::RequeueAt;
 use crate::format::atomic::{AtomicCommand, AtomicReply, Dot, Rejection, ReplyRecord};
 use crate::format::op::Action;
 use crate::format::wire::{Frame, MAX_DEPENDENCIES, WireVector};
 use crate::protocol::State;
-use crate::protocol::peers::Peer;
 use crate::types::error::{Error, Result, TryAgain};
 
 /// The gossip rounds between two announcements of ended calls. Each costs a packet to every peer.
@@ -35,7 +35,7 @@ pub(crate) struct Executed {
 /// How a call begins.
 #[derive(Debug)]
 pub(crate) enum CallStart {
-    /// This node is the home node and executed the command immediately.
+    /// This node is standalone and executed the command immediately.
     Executed(Executed),
     /// The reply will arrive later.
     Pending {
@@ -57,19 +57,19 @@ pub(super) enum ReplyTo {
 #[derive(Debug)]
 struct PendingCall {
     command: AtomicCommand,
-    /// The home node to which the call was last sent, unless that request may be lost.
+    /// The leader to which the call was last sent, unless that request may be lost.
     sent_to: Option<Origin>,
-    /// All home nodes to which the call was ever sent.
-    tried_homes: BTreeSet<Origin>,
-    /// Whether it was sent more than once, to the same home node or to several.
+    /// All leaders to which the call was ever sent.
+    tried_leaders: SmallVec<[Origin; 1]>,
+    /// Whether it was sent more than once, to the same leader or to several.
     is_resent: bool,
     /// This node's last operation before the call.
     after: u64,
-    /// What home nodes had written for this node before the call, if `after` does not cover it.
+    /// What leaders had written for this node before the call, if `after` does not cover it.
     needs: WireVector,
-    /// The latest home node's reply, and the operation of that node for which the reply is waiting.
+    /// The latest leader's reply, and the operation of that node for which the reply is waiting.
     held_reply: Option<(u64, Result<AtomicReply, Rejection>)>,
-    /// The reply of a former home node, at which the call wrote nothing. It counts if the call cannot
+    /// The reply of a former leader, at which the call wrote nothing. It counts if the call cannot
     /// be repeated, because a later one has written.
     former_reply: Option<Result<AtomicReply, Rejection>>,
     /// Whether the caller has stopped waiting.
@@ -78,16 +78,20 @@ struct PendingCall {
 }
 
 impl PendingCall {
-    /// Whether a home node may have executed the call irreversibly. `certain` is one of which this
-    /// node would know that. A pop can be undone.
-    fn may_have_executed(&self, certain: Option<Origin>) -> bool {
-        self.tried_homes.iter().any(|tried| Some(*tried) != certain) && !self.is_pop()
+    /// Whether a leader may have executed the call irreversibly. A pop can be undone.
+    fn may_have_executed(&self) -> bool {
+        !self.tried_leaders.is_empty() && !self.is_pop()
+    }
+
+    /// Whether some leader may have popped an element for it. Any later one knows.
+    fn awaits_pop_report(&self) -> bool {
+        !self.tried_leaders.is_empty() && self.is_pop()
     }
 
     fn keep_former_reply(&mut self, outcome: Result<AtomicReply, Rejection>) {
         let is_refusal = matches!(
             outcome,
-            Err(Rejection::NotHome | Rejection::Cancelled | Rejection::TryAgain(_))
+            Err(Rejection::NotLeader | Rejection::Cancelled | Rejection::TryAgain(_))
         );
         if !is_refusal {
             self.former_reply = Some(outcome);
@@ -108,10 +112,6 @@ pub(crate) struct PendingCalls {
     /// This node's previous origins, one for each time it timed out and returned. Elements popped
     /// for them belong to this node.
     previous_origins: BTreeSet<Origin>,
-    /// The calls and home nodes for which a pop may have happened but has not been reported yet.
-    unreported_pops: BTreeSet<(u64, Origin)>,
-    /// Home nodes that have rejected a call since their last lease request.
-    rejected_by: BTreeSet<Origin>,
     /// Numbers of calls that ended before an earlier call did.
     ended: BTreeSet<u64>,
     /// All calls up to this number have ended.
@@ -124,14 +124,8 @@ pub(crate) struct PendingCalls {
 }
 
 impl PendingCalls {
-    /// The number of pending calls, plus the outstanding pop reports for calls that have ended.
     pub(crate) fn len(&self) -> usize {
         self.open.len()
-            + self
-                .unreported_pops
-                .iter()
-                .filter(|(number, _)| !self.open.contains_key(number))
-                .count()
     }
 
     /// Whether any call has a waiting caller.
@@ -145,18 +139,13 @@ impl PendingCalls {
 
     /// Whether the outcomes of all calls are known.
     pub(super) fn is_idle(&self) -> bool {
-        self.open.is_empty() && self.unreported_pops.is_empty()
+        self.open.is_empty()
     }
 
-    /// Whether a home node may have popped an element of which this node does not know yet.
-    pub(super) fn has_unreported_pops(&self) -> bool {
-        !self.unreported_pops.is_empty()
-    }
-
-    /// Whether a caller waits for this home's reply to a call, and has none yet.
-    pub(super) fn can_hold_reply(&self, number: u64, home: Origin) -> bool {
+    /// Whether a caller waits for this leader's reply to a call, and has none yet.
+    pub(super) fn can_hold_reply(&self, number: u64, leader: Origin) -> bool {
         self.open.get(&number).is_some_and(|call| {
-            call.sent_to == Some(home) && !call.is_cancelled && call.held_reply.is_none()
+            call.sent_to == Some(leader) && !call.is_cancelled && call.held_reply.is_none()
         })
     }
 
@@ -171,18 +160,18 @@ impl PendingCalls {
         }
     }
 
-    /// The reply of a home whose stream is applied up to `applied`, unless the call was sent again
+    /// The reply of a leader whose stream is applied up to `applied`, unless the call was sent again
     /// since.
     pub(super) fn take_held_reply(
         &mut self,
         number: u64,
-        home: Origin,
+        leader: Origin,
         applied: u64,
     ) -> Option<Result<AtomicReply, Rejection>> {
         let call = self
             .open
             .get_mut(&number)
-            .filter(|call| call.sent_to == Some(home))?;
+            .filter(|call| call.sent_to == Some(leader))?;
         call.held_reply
             .take_if(|(after, _)| *after <= applied)
             .map(|(_, outcome)| outcome)
@@ -212,11 +201,11 @@ impl State {
     /// Whether a caller that could wait for one call to end may begin the next instead. Such calls
     /// take only a small share of `max_atomic_calls`, so that they make no other call fail.
     pub fn may_overlap_calls(&self) -> bool {
-        !self.peers.is_empty() && self.atomic.calls.open.len() < self.limits.max_atomic_calls() / 10
+        !self.is_standalone() && self.atomic.calls.open.len() < self.limits.max_atomic_calls() / 10
     }
 
-    /// Executes a command if this node is its home node and can serve immediately. `None` means
-    /// that nothing was executed.
+    /// Checks that a call can begin, and executes it if this node is standalone. `None` means that
+    /// nothing was executed.
     pub fn try_reply_locally(
         &mut self,
         command: &AtomicCommand,
@@ -245,19 +234,14 @@ impl State {
                 name: "max_atomic_calls",
             });
         }
-        let home = self.home_of(command.key());
-        if self.peers.is_excluded(self.origin())
-            && !self.is_leader()
-            && !(home.and_then(|home| self.peers.get(&home))).is_some_and(Peer::is_established)
-        {
+        if self.is_standalone() && self.atomic.queue.is_empty() {
+            return self.execute_own(command, now).map(Some);
+        }
+        if self.peers.is_excluded(self.origin()) && self.leader().is_none() {
             // A node that some others cannot reach does not form its own side of a partition, so
             // waiting would not help.
             self.stats.calls_to_try_again += 1;
             return Err(Error::TryAgain(TryAgain::NoAnswer));
-        }
-        let is_immediate = self.atomic.queue.is_empty() && !self.snapshot_loader.is_merging();
-        if is_immediate && home == Some(self.origin()) && self.use_lease(now) {
-            return self.execute_own(command, now).map(Some);
         }
         Ok(None)
     }
@@ -283,7 +267,7 @@ impl State {
         let call = PendingCall {
             command,
             sent_to: None,
-            tried_homes: BTreeSet::new(),
+            tried_leaders: SmallVec::new(),
             is_resent: false,
             after,
             needs,
@@ -297,7 +281,7 @@ impl State {
         number
     }
 
-    /// Sends a call to its home node, unless it has been sent.
+    /// Sends a call to the leader, unless it has been sent.
     fn route(&mut self, number: u64) {
         let Some(call) = self.atomic.calls.open.get(&number) else {
             return;
@@ -305,7 +289,7 @@ impl State {
         if call.sent_to.is_some() || call.is_cancelled {
             return;
         }
-        let Some(home) = self.home_of(call.command.key()) else {
+        let Some(leader) = self.executor() else {
             return;
         };
         let (command, after) = (call.command.clone(), call.after);
@@ -313,7 +297,7 @@ impl State {
             .needs
             .iter()
             .copied()
-            .filter(|(origin, _)| *origin != home)
+            .filter(|(origin, _)| *origin != leader)
             .collect();
         let request = Frame::AtomicRequest {
             number,
@@ -321,66 +305,37 @@ impl State {
             after,
             dependencies,
         };
-        let sent = self.send_atomic(home, request);
-        // With `majority`, a cancelled pop stays open until a leader has reported on it.
-        let needs_report = home != self.origin() && !self.requires_majority();
+        let sent = self.send_atomic(leader, request);
         if let Some(call) = self.atomic.calls.open.get_mut(&number) {
             if let Some((_, outcome)) = call.held_reply.take() {
                 call.keep_former_reply(outcome);
             }
-            call.sent_to = sent.then_some(home);
-            call.is_resent |= sent && !call.tried_homes.is_empty();
-            call.tried_homes.extend(call.sent_to);
-            let may_pop = call.sent_to.filter(|_| call.is_pop() && needs_report);
-            self.atomic
-                .calls
-                .unreported_pops
-                .extend(may_pop.map(|home| (number, home)));
+            call.sent_to = sent.then_some(leader);
+            call.is_resent |= sent && !call.tried_leaders.is_empty();
+            if sent && !call.tried_leaders.contains(&leader) {
+                call.tried_leaders.push(leader);
+            }
         }
     }
 
-    /// Resends the calls that a home node rejected, because its view may have changed.
-    pub(super) fn retry_rejected_by(&mut self, home: Origin) {
-        if self.atomic.calls.rejected_by.remove(&home) {
-            self.route_all();
-        }
-    }
-
-    /// Routes each call to its current home node, and ends cancelled calls that will get no reply.
+    /// Routes each call to the leader, and ends cancelled calls that will get no reply.
     pub(super) fn route_all(&mut self) {
         let numbers: Vec<u64> = self.atomic.calls.open.keys().copied().collect();
-        for number in numbers.iter().rev() {
-            self.withdraw_from_former_home(*number);
-        }
         for number in numbers {
             let Some(call) = self.atomic.calls.open.get(&number) else {
                 continue;
             };
             let reachable = call
                 .sent_to
-                .filter(|home| *home == self.origin() || self.peers.contains_key(home));
+                .filter(|leader| *leader == self.origin() || self.peers.contains_key(leader));
             match (call.is_cancelled, reachable) {
                 (false, _) => self.route(number),
-                (true, _) if self.awaits_pop_report(call) => self.ask_leader_about(number),
-                (true, Some(home)) => drop(self.send_atomic(home, Frame::Cancel { number })),
+                (true, _) if call.awaits_pop_report() => self.ask_leader_about(number),
+                (true, Some(leader)) => drop(self.send_atomic(leader, Frame::Cancel { number })),
                 (true, None) => self.fail_call(number),
             }
         }
-        self.query_unreported_pops();
         self.register_blocking_pops();
-    }
-
-    /// Withdraws a call from the node to which it was sent, if its key now has another home node.
-    fn withdraw_from_former_home(&mut self, number: u64) {
-        let open = self.atomic.calls.open.get(&number);
-        let home = open.and_then(|call| self.home_of(call.command.key()));
-        if let Some(home) = home
-            && let Some(call) = self.atomic.calls.open.get_mut(&number)
-            && !call.is_cancelled
-            && let Some(former) = call.sent_to.take_if(|sent_to| *sent_to != home)
-        {
-            self.send_atomic(former, Frame::Cancel { number });
-        }
     }
 
     /// Resends all calls and blocking pops, because a new leader knows none of them.
@@ -392,14 +347,9 @@ impl State {
         self.route_all();
     }
 
-    /// Whether some leader may have popped an element for a call. Any later one knows.
-    fn awaits_pop_report(&self, call: &PendingCall) -> bool {
-        self.requires_majority() && call.is_pop() && !call.tried_homes.is_empty()
-    }
-
     /// Asks the leader to confirm that a cancelled call was not executed.
     fn ask_leader_about(&mut self, number: u64) {
-        let leader = self.leader();
+        let leader = self.executor();
         if let Some(leader) = leader {
             self.send_atomic(leader, Frame::Cancel { number });
         }
@@ -408,35 +358,10 @@ impl State {
         }
     }
 
-    /// The home node of whose executions this node knows at once: itself, unless it must commit them.
-    fn certain_home(&self) -> Option<Origin> {
-        (!self.requires_majority()).then(|| self.origin())
-    }
-
-    /// Asks home nodes what they popped for calls that have ended. Gone nodes are skipped, as they
-    /// will not reply.
-    fn query_unreported_pops(&mut self) {
-        let (peers, calls) = (&self.peers, &mut self.atomic.calls);
-        calls
-            .unreported_pops
-            .retain(|(_, home)| peers.contains_key(home));
-        let open = &calls.open;
-        let of_ended: Vec<_> = calls
-            .unreported_pops
-            .iter()
-            .filter(|(number, _)| !open.contains_key(number))
-            .copied()
-            .collect();
-        for (number, home) in of_ended {
-            self.send_atomic(home, Frame::Cancel { number });
-        }
-    }
-
     /// Resends the calls that were sent to a peer once there is a link, because they may be lost.
     /// The peer drops calls that it has not executed, so of the cancelled calls only pops still
     /// matter: their elements may need requeueing.
     pub(super) fn reroute(&mut self, peer: Origin) {
-        self.atomic.calls.rejected_by.remove(&peer);
         let mut ended = Vec::new();
         for (number, call) in self
             .atomic
@@ -458,51 +383,41 @@ impl State {
         self.route_all();
     }
 
-    /// Handles a home node's reply to a command that it rejected or that wrote nothing.
+    /// Handles a leader's reply to a command that it rejected or that wrote nothing.
     pub(crate) fn handle_reply(
         &mut self,
         from: Origin,
         number: u64,
         outcome: Result<AtomicReply, Rejection>,
     ) {
-        let (certain, home) = (self.certain_home(), self.name_of(from));
-        // The response to an earlier withdrawal does not apply to a call that has been resent.
-        if outcome == Err(Rejection::Cancelled)
-            && let Some(call) = self.atomic.calls.open.get(&number)
-            && call.sent_to == Some(from)
-            && !call.is_cancelled
-        {
-            return;
-        }
-        self.atomic.calls.unreported_pops.remove(&(number, from));
         let Some(call) = self.atomic.calls.open.get_mut(&number) else {
             return;
         };
         if call.sent_to != Some(from) {
             return call.keep_former_reply(outcome);
         }
-        if outcome == Err(Rejection::NotHome) && (!call.is_cancelled || certain.is_none()) {
+        if outcome == Err(Rejection::NotLeader) {
             call.sent_to = None;
-            // Retrying helps only after one of the two nodes has changed its view.
-            self.atomic.calls.rejected_by.insert(from);
+            // It is sent again to the next leader, or in the next gossip round.
             return;
         }
         let is_overtaken = outcome == Err(Rejection::TryAgain(TryAgain::NoAnswer));
         let former_reply = call.former_reply.take_if(|_| is_overtaken);
         let outcome = former_reply.unwrap_or(outcome);
-        // A home node that refuses the only request for a call has not executed it. One that finds it
+        // A leader that refuses the only request for a call has not executed it. One that finds it
         // overtaken knows that it has written nothing for it.
-        let is_refused_outright = is_overtaken && call.tried_homes.len() == 1
+        let is_refused_outright = is_overtaken && call.tried_leaders.len() == 1
             || !call.is_resent && outcome == Err(Rejection::TryAgain(TryAgain::Overloaded));
-        let (key, may_have_executed) = (
-            call.command.key().clone(),
-            call.may_have_executed(certain) && !is_refused_outright,
-        );
-        let outcome = outcome.map_err(|rejection| match rejection.into_error(&key, &home) {
-            // A previous home node may have executed it.
-            Error::TryAgain(_) if may_have_executed => Error::OutcomeUnknown,
-            error => self.name_stream_in(error),
-        });
+        let may_have_executed = call.may_have_executed() && !is_refused_outright;
+        let key = call.command.key().clone();
+        let outcome =
+            outcome.map_err(
+                |rejection| match rejection.into_error(&key, &self.name_of(from)) {
+                    // A previous leader may have executed it.
+                    Error::TryAgain(_) if may_have_executed => Error::OutcomeUnknown,
+                    error => self.name_stream_in(error),
+                },
+            );
         self.end_call(
             number,
             outcome.map(|reply| Executed { reply, dot: None }),
@@ -538,17 +453,13 @@ impl State {
         ReplyRecord { dot, reply, popped }: ReplyRecord,
         requeue_at: RequeueAt,
     ) {
-        self.atomic
-            .calls
-            .unreported_pops
-            .remove(&(number, dot.origin));
         self.atomic.calls.has_remote_reply = true;
         self.replica.depend_on(dot);
         if self.is_call_pending(number) {
             let dot = Some(dot);
             self.end_call(number, Ok(Executed { reply, dot }), requeue_at);
         } else if let (Some(popped), AtomicReply::Value(value)) = (popped, reply) {
-            // A home node that was presumed dead has also executed the call.
+            // The leader of another generation has also executed the call.
             self.requeue_in_place(popped.key, value, requeue_at);
         }
     }
@@ -614,7 +525,7 @@ impl State {
         let harmless = open.filter(|(_, call)| {
             matches!(call.reply_to, ReplyTo::Caller(_))
                 && !call.is_cancelled
-                && !call.may_have_executed(None)
+                && !call.may_have_executed()
         });
         for number in harmless.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.withdraw(number, |_| error.clone());
@@ -625,18 +536,17 @@ impl State {
     /// first result is meaningful: a caller that gets the error and then drops the call cancels it
     /// a second time.
     pub(crate) fn cancel_call(&mut self, number: u64) -> Error {
-        let certain = self.certain_home();
         let open = self.atomic.calls.open.get_mut(&number);
         let Some(call) = open.filter(|call| !call.is_cancelled) else {
             return Error::OutcomeUnknown;
         };
         call.is_cancelled = true;
-        let (may_have_executed, sent_to) = (call.may_have_executed(certain), call.sent_to);
-        let awaits_report = self.awaits_pop_report(&self.atomic.calls.open[&number]);
+        let (may_have_executed, sent_to) = (call.may_have_executed(), call.sent_to);
+        let awaits_report = call.awaits_pop_report();
         match sent_to {
             _ if awaits_report => self.ask_leader_about(number),
             None if !may_have_executed => self.fail_call(number),
-            Some(home) => drop(self.send_atomic(home, Frame::Cancel { number })),
+            Some(leader) => drop(self.send_atomic(leader, Frame::Cancel { number })),
             None => {}
         }
         self.wake_atomic();
@@ -672,7 +582,6 @@ impl State {
                 error => error,
             });
         }
-        self.query_unreported_pops();
     }
 
     pub(super) fn count_failure(&mut self, error: &Error) {
@@ -708,7 +617,7 @@ impl State {
             .calls
             .open
             .iter()
-            .filter(|(_, call)| !call.tried_homes.is_empty());
+            .filter(|(_, call)| !call.tried_leaders.is_empty());
         let numbers: Vec<u64> = sent.map(|(number, _)| *number).collect();
         for number in numbers {
             self.fail_call(number);
@@ -724,7 +633,7 @@ impl State {
         }
         self.atomic.calls.previous_origins.insert(old);
         self.atomic.calls.announced_through = self.atomic.calls.ended_through;
-        self.drop_calls_of(old);
+        self.atomic.queue.drop_caller(old);
         self.remove_waiters_of(old, now);
         self.forget_registrations_at(old);
         self.register_blocking_pops();

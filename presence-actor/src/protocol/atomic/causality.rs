@@ -3,13 +3,13 @@
 //!
 //! This relies on the [fence](crate::replica::writes::fence), an operation that every node applies
 //! only after the operations that it names. A caller gets its reply only after it has applied the
-//! home node's earlier operations. So a fence among those operations delays the reply until the
+//! leader's earlier operations. So a fence among those operations delays the reply until the
 //! caller has the data that the fence names. This also works through anti-entropy and through
 //! snapshots.
 //!
-//! A home node records for each key what the nodes that used the key had written, and writes the
+//! The leader records for each key what the nodes that used the key had written, and writes the
 //! fence only when *another* node sends a command for that key. So an uncontended command costs no
-//! extra operation and waits for no third node. Nor does a command whose dependencies all peers have.
+//! extra operation and waits for no third node.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -31,20 +31,20 @@ const BUCKETS: usize = 4096;
 /// The state that orders replies after the data that they depend on.
 #[derive(Debug, Default)]
 pub(super) struct Causality {
-    /// `None` while this home node does not know which nodes have used which keys.
+    /// `None` while this node does not know which nodes have used which keys.
     history: Option<History>,
-    /// Local calls whose replies wait for their home node's stream, as pairs of sequence number and
+    /// Local calls whose replies wait for their leader's stream, as pairs of sequence number and
     /// call number.
     held_replies: BTreeMap<Origin, VecDeque<(u64, u64)>>,
 }
 
-/// The dependencies of all keys that this home's stream does not cover yet.
+/// The dependencies of all keys that this leader's stream does not cover yet.
 #[derive(Debug)]
 struct History {
     seed: u64,
     /// At most one dependency for each origin in each bucket.
     buckets: Vec<SmallVec<[Dependency; 2]>>,
-    /// What earlier fences in this home's stream cover.
+    /// What earlier fences in this leader's stream cover.
     fenced: BTreeMap<Origin, u64>,
 }
 
@@ -56,13 +56,13 @@ struct Dependency {
     known_to: Origin,
 }
 
-/// The node for which a home executes a command, and what was written for it before.
+/// The node for which the leader executes a command, and what was written for it before.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CallerContext<'a> {
     pub(super) origin: Origin,
     /// Its own last operation.
     pub(super) after: u64,
-    /// What other home nodes wrote for it, if its own stream does not cover that.
+    /// What leaders wrote for it, if its own stream does not cover that.
     pub(super) dependencies: &'a [(Origin, u64)],
 }
 
@@ -112,7 +112,7 @@ impl History {
 impl State {
     /// Writes the fence that the reply to a command on this key must follow, if it needs one.
     pub(super) fn fence_before_command(&mut self, key: &[u8], caller: CallerContext<'_>) {
-        if self.peers.is_empty() && !self.requires_majority() {
+        if self.is_standalone() {
             return;
         }
         let mut dots = if self.atomic.causality.history.is_some() {
@@ -120,27 +120,22 @@ impl State {
         } else {
             self.begin_history()
         };
-        if self.requires_majority() {
-            // The majority that commits the command then has the caller's writes too, so they
-            // survive with it.
-            dots.push(Dot {
-                origin: caller.origin,
-                seq: caller.after,
-            });
-            // A round is not part of the leader's own stream, where a `DEL` may have released a
-            // lock. Fences do not count, or each round would depend on the one that follows the last.
-            let origin = self.origin();
-            let seq = self.last_change_seq.min(self.origins.applied(origin));
-            dots.push(Dot { origin, seq });
-        }
-        // With `majority`, a fence also makes its operations durable.
-        let may_omit = !self.requires_majority();
+        // The majority that commits the command then has the caller's writes too, so they survive
+        // with it.
+        dots.push(Dot {
+            origin: caller.origin,
+            seq: caller.after,
+        });
+        // A round is not part of the leader's own stream, where a `DEL` may have released a lock.
+        // Fences do not count, or each round would depend on the one that follows the last.
+        let origin = self.origin();
+        let seq = self.last_change_seq.min(self.origins.applied(origin));
+        dots.push(Dot { origin, seq });
         let Some(history) = &mut self.atomic.causality.history else {
             return;
         };
-        let is_everywhere = |dot: &Dot| may_omit && self.peers.values().all(|peer| peer.has(*dot));
-        let unknown = history.take_unknown_to(key, caller.origin);
-        dots.extend(unknown.into_iter().filter(|dot| !is_everywhere(dot)));
+        // These are needed even if all peers have them, because a fence also makes them durable.
+        dots.extend(history.take_unknown_to(key, caller.origin));
         let mut fence = WireVector::new();
         for dot in dots.into_iter().filter(|dot| history.cover(*dot)) {
             advance_vector(&mut fence, dot);
@@ -148,8 +143,7 @@ impl State {
         self.replica.write_fence(fence);
     }
 
-    /// Orders this node's stream after the writes of earlier home nodes, once for each period in
-    /// which it serves.
+    /// Orders a term's stream after the writes of earlier leaders, in its first round.
     pub(crate) fn fence_earlier_homes(&mut self) {
         if self.atomic.causality.history.is_none() && !self.peers.is_empty() {
             let dots = self.begin_history();
@@ -178,8 +172,8 @@ impl State {
             .collect()
     }
 
-    /// Discards the history, because keys may have been used without this node's knowledge: at
-    /// another home node, or by operations in a snapshot. A new peer may also lack what all others had.
+    /// Discards the history, because keys may have been used without this node's knowledge: under
+    /// another leader, or by operations in a snapshot.
     pub(crate) fn reset_history(&mut self) {
         self.atomic.causality.history = None;
     }
@@ -221,7 +215,7 @@ impl State {
         }
     }
 
-    /// Replies to a command that wrote nothing, behind this home's stream.
+    /// Replies to a command that wrote nothing, behind this leader's stream.
     pub(crate) fn reply_after_stream(
         &mut self,
         caller: Origin,
@@ -245,22 +239,24 @@ impl State {
         self.send_atomic(caller, frame);
     }
 
-    /// Handles a reply that is valid once its home node's stream is applied up to `after`.
+    /// Handles a reply that is valid once its leader's stream is applied up to `after`.
     pub(crate) fn handle_reply_after(
         &mut self,
-        home: Origin,
+        leader: Origin,
         number: u64,
         outcome: Result<AtomicReply, Rejection>,
         after: u64,
     ) {
-        if self.origins.applied(home) >= after || !self.atomic.calls.can_hold_reply(number, home) {
-            return self.handle_reply(home, number, outcome);
+        if self.origins.applied(leader) >= after
+            || !self.atomic.calls.can_hold_reply(number, leader)
+        {
+            return self.handle_reply(leader, number, outcome);
         }
         self.atomic.calls.hold_reply(number, after, outcome);
         self.atomic
             .causality
             .held_replies
-            .entry(home)
+            .entry(leader)
             .or_default()
             .push_back((after, number));
     }
@@ -269,26 +265,26 @@ impl State {
     /// still missing.
     pub(crate) fn resume_dependents(&mut self) {
         self.fetch_missing();
-        self.atomic.needs_poll |= self.requires_majority();
+        self.atomic.needs_poll = true;
         if self.atomic.causality.held_replies.is_empty() {
             return;
         }
-        for (home, mut replies) in std::mem::take(&mut self.atomic.causality.held_replies) {
-            let applied = self.origins.applied(home);
+        for (leader, mut replies) in std::mem::take(&mut self.atomic.causality.held_replies) {
+            let applied = self.origins.applied(leader);
             while let Some((_, number)) = replies.pop_front_if(|(after, _)| *after <= applied) {
-                if let Some(outcome) = self.atomic.calls.take_held_reply(number, home, applied) {
-                    self.handle_reply(home, number, outcome);
+                if let Some(outcome) = self.atomic.calls.take_held_reply(number, leader, applied) {
+                    self.handle_reply(leader, number, outcome);
                 }
             }
             if !replies.is_empty() {
-                self.atomic.causality.held_replies.insert(home, replies);
+                self.atomic.causality.held_replies.insert(leader, replies);
             }
         }
     }
 
-    /// Drops a home node's held replies when its link is new or closed, because the calls are sent
+    /// Drops a leader's held replies when its link is new or closed, because the calls are sent
     /// again.
-    pub(super) fn drop_held_replies(&mut self, home: Origin) {
-        self.atomic.causality.held_replies.remove(&home);
+    pub(super) fn drop_held_replies(&mut self, leader: Origin) {
+        self.atomic.causality.held_replies.remove(&leader);
     }
 }

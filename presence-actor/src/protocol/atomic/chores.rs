@@ -1,6 +1,6 @@
-//! Chores: the work of a home node that must be ordered with its commands, but is not a call.
+//! Chores: the work of the leader that must be ordered with its commands, but is not a call.
 //!
-//! A home node with a lease does a chore at once. A leader leaves it to its next round.
+//! The leader leaves a chore to its next round. A standalone node does it at once.
 
 use headcount_cluster::{Origin, WallMs};
 
@@ -19,9 +19,9 @@ pub(crate) enum Chore {
 }
 
 impl State {
-    /// Does a chore now, or with `majority` leaves it to the next round.
+    /// Leaves a chore to the next round, or does it now on a standalone node.
     pub(crate) fn add_chore(&mut self, chore: Chore, now: WallMs) {
-        if !self.requires_majority() {
+        if self.is_standalone() {
             self.do_chore(chore, now);
         } else if self.is_leader() {
             self.atomic.chores.insert(chore);

@@ -1,6 +1,6 @@
 //! The leader, as atomic commands see it.
 //!
-//! With `majority`, one node is the home node of every key. This module stores which, or why there
+//! One node executes the atomic commands of a cluster. This module stores which, or why there
 //! can be none. It does not know how that is decided: Raft reports each change to it.
 
 use headcount_cluster::Origin;
@@ -31,6 +31,22 @@ impl State {
         self.node.is_some()
     }
 
+    /// Whether this node belongs to no cluster, and so executes atomic commands without Raft.
+    #[inline]
+    pub fn is_standalone(&self) -> bool {
+        self.node.is_none()
+    }
+
+    /// The node that executes this node's atomic commands: the leader, or a standalone node itself.
+    pub(crate) fn executor(&self) -> Option<Origin> {
+        (self.leader()).or_else(|| self.is_standalone().then(|| self.origin()))
+    }
+
+    /// Whether this node is the leader or is standalone.
+    pub fn is_executor(&self) -> bool {
+        self.is_standalone() || self.is_leader()
+    }
+
     pub(crate) fn current_leader(&self) -> Option<Leader> {
         self.atomic.leadership.leader
     }
@@ -40,7 +56,8 @@ impl State {
         self.current_leader().map(|leader| leader.node)
     }
 
-    pub(crate) fn is_leader(&self) -> bool {
+    /// Whether this node is the leader.
+    pub fn is_leader(&self) -> bool {
         self.leader() == Some(self.origin())
     }
 

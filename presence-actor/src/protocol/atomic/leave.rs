@@ -1,14 +1,9 @@
-//! Graceful handover of a home node's keys, so that no call fails or waits for a timer.
+//! The stages of a graceful leave, in which no call fails or waits for a timer.
 //!
-//! 1. The node starts no new calls and waits for the replies to its pending ones.
+//! 1. The node starts no new calls and waits for the replies to its pending ones. A leader hands
+//!    over meanwhile.
 //! 2. It closes: it stops executing commands, and its peers acknowledge its writes.
-//! 3. It steps down: it reports that it is not ready, which removes it from every view, and
-//!    releases all its leases.
-//!
-//! Step 3 comes last because the next home node does not ask this node for its version vector. Only
-//! the holder of a lease can release it. A third node's report that the holder has left is not
-//! enough, because the report may come from an operator's `FORGET` of a home node that is still
-//! serving.
+//! 3. It steps down: it reports that it is not ready, which removes it from every view.
 
 use super::queue::CallQueue;
 use crate::protocol::State;
@@ -51,16 +46,15 @@ impl State {
     }
 
     /// Stops executing commands for other nodes and withdraws local calls, because this node is
-    /// leaving. Grants and stored replies are kept for as long as other nodes may ask for them.
+    /// leaving. Stored replies are kept for as long as other nodes may ask for them.
     pub(crate) fn close_atomic(&mut self) {
         self.advance_leave(LeaveStage::Closed);
         self.atomic.queue = CallQueue::default();
-        self.atomic.misrouted = CallQueue::default();
         self.close_blocking_pops();
         self.close_calls();
     }
 
-    /// Whether a leaving node may stop: it is no longer a home node, the outcomes of its calls are
+    /// Whether a leaving node may stop: it has stepped down, the outcomes of its calls are
     /// known, and no element is waiting to be requeued.
     pub(crate) fn is_atomic_drained(&self) -> bool {
         self.atomic.leave_stage != LeaveStage::Closed
@@ -73,8 +67,8 @@ impl State {
         self.atomic.leave_stage == LeaveStage::Closed && self.is_handover_replicated()
     }
 
-    /// Ignores joining nodes, which may take long to load and which catch up with the other home
-    /// nodes before they serve.
+    /// Ignores joining nodes, which may take long to load and which catch up with the other
+    /// nodes before they become ready.
     fn is_handover_replicated(&self) -> bool {
         let applied = self
             .peers
@@ -90,17 +84,13 @@ impl State {
 
     pub(super) fn step_down(&mut self) {
         self.atomic.leave_stage = LeaveStage::SteppedDown;
-        self.release_leases();
         self.announce_readiness();
     }
 
-    pub(super) fn has_stepped_down(&self) -> bool {
-        self.atomic.leave_stage == LeaveStage::SteppedDown
-    }
-
-    /// Whether this node reports to its peers that it is ready, which makes it eligible as a home
-    /// node.
+    /// Whether this node reports to its peers that it is ready.
     pub(crate) fn is_advertised_ready(&self) -> bool {
-        self.readiness.is_ready() && !self.has_stepped_down() && !self.is_tool()
+        self.readiness.is_ready()
+            && self.atomic.leave_stage != LeaveStage::SteppedDown
+            && !self.is_tool()
     }
 }

@@ -1,4 +1,4 @@
-//! Removal of list elements without a home node, as in `LTRIM`, `LREM` and `LSET`.
+//! Removal of list elements without the leader, as in `LTRIM`, `LREM` and `LSET`.
 //!
 //! Each removal is written as a pop operation that belongs to no call. All releases understand such
 //! an operation, and no node requeues the element. Another node may pop it concurrently, which is

@@ -1,15 +1,8 @@
-//! The primary: one node that is the home node of every key.
+//! The primary: the leader, if any node runs the Redis port in primary mode.
 //!
-//! The primary is the oldest candidate in the view, so a joining node never displaces it. The primary
-//! is part of the view, so the ordinary [leases](super::lease) ensure that only one primary serves at a
-//! time, and that it has its predecessor's writes.
-//!
-//! The primary can execute any sequence of commands directly on its replica, between
-//! [`State::begin_primary_batch`] and [`State::end_primary_batch`]. Such commands are not
-//! deduplicated, so a caller must not resend one that may have been executed.
-//!
-//! With `majority`, the primary is the [Raft leader](crate::protocol::consensus), and executes its
-//! commands in [`State::run_round`] instead.
+//! The primary can execute any sequence of commands directly on its replica, in
+//! [`State::run_round`]. Such commands are not deduplicated, so a caller must not resend one that may
+//! have been executed.
 
 use std::net::SocketAddr;
 
@@ -19,20 +12,7 @@ use crate::format::atomic::{AtomicCommand, AtomicReply, Dot};
 use crate::format::wire::{Frame, RedisRole};
 use crate::protocol::State;
 use crate::protocol::peers::Peer;
-use crate::types::error::{Error, Result};
-
-/// Where the commands that need the primary can be executed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PrimaryStatus {
-    /// This node is the primary and holds its lease.
-    Serving,
-    /// The commands must be sent to this node. With `majority`, it may be the caller's own.
-    Elsewhere(NodeId),
-    /// There is no primary yet, or this node is waiting for its lease.
-    Pending,
-    /// A required majority is missing.
-    Unavailable(Error),
-}
+use crate::types::error::Result;
 
 #[derive(Debug, Default)]
 pub(crate) struct PrimaryState {
@@ -44,35 +24,7 @@ pub(crate) struct PrimaryState {
 }
 
 impl State {
-    /// Begins a batch of commands if this node is the primary and may serve. Only then must the
-    /// caller [end](Self::end_primary_batch) it, before it releases the state lock.
-    pub fn begin_primary_batch(&mut self, now: WallMs) -> PrimaryStatus {
-        if let Err(error) = self.check_majority() {
-            return PrimaryStatus::Unavailable(error);
-        }
-        if !self.is_primary() || self.requires_majority() {
-            return self.status_of_other_primary();
-        }
-        if !self.use_lease(now) {
-            self.acquire_lease(now);
-            return PrimaryStatus::Pending;
-        }
-        if self.closed || self.snapshot_loader.is_merging() {
-            return PrimaryStatus::Pending;
-        }
-        self.fence_earlier_homes();
-        self.replica.notify_expired(now);
-        self.replica.earliest_stamp = self.earliest_stamp();
-        self.replica.latest_primary_stamp = Some(self.latest_stamp(now));
-        PrimaryStatus::Serving
-    }
-
-    /// Ends a batch.
-    pub fn end_primary_batch(&mut self) {
-        self.replica.latest_primary_stamp = None;
-    }
-
-    /// Executes an atomic command within a batch or a round.
+    /// Executes an atomic command within a round.
     pub fn execute_as_primary(
         &mut self,
         command: &AtomicCommand,
@@ -82,14 +34,6 @@ impl State {
         let reply = self.replica.execute_atomic(command, None, now)?;
         self.process_atomic_write();
         Ok(reply)
-    }
-
-    /// Whether commands that only read can be answered now, without a batch.
-    pub fn can_read_as_primary(&self, now: WallMs) -> bool {
-        self.is_primary()
-            && !self.closed
-            && !self.snapshot_loader.is_merging()
-            && self.is_serving(now)
     }
 
     /// Orders this node's later writes and messages after the writes that it has applied from the
@@ -105,27 +49,23 @@ impl State {
         }
     }
 
-    /// Notes and logs the primary of a new view.
+    /// Notes and logs a new primary.
     pub(super) fn handle_primary_change(&mut self) {
         let primary = self.primary_origin();
         let [latest, _] = self.atomic.primary.recent;
         if primary.is_some() && primary != latest {
             self.atomic.primary.recent = [primary, latest];
-            if latest.is_some() && !self.requires_majority() {
-                self.stats.leader_changes += 1;
-            }
             let name = self.primary().map_or("", NodeId::whole);
             tracing::info!(node = %self.name(), "the primary is now {name}");
         }
     }
 
-    /// Whether this node is the primary, in its own view.
+    /// Whether this node is the primary.
     pub fn is_primary(&self) -> bool {
-        (self.limits.is_primary_candidate || self.is_leader())
-            && self.primary_origin() == Some(self.origin())
+        self.is_leader() && self.primary_origin().is_some()
     }
 
-    /// The name of the primary, in this node's view.
+    /// The name of the primary, if this node can reach it.
     pub fn primary(&self) -> Option<&NodeId> {
         let primary = self.primary_origin()?;
         let peer = self.peers.get(&primary).map(|peer| &peer.member.node);
@@ -133,36 +73,10 @@ impl State {
     }
 
     fn primary_origin(&self) -> Option<Origin> {
-        if !self.requires_majority() {
-            return self.view().primary;
-        }
         let mut peers = self.peers.values();
         let is_used =
             self.limits.is_primary_candidate || peers.any(|it| it.redis_role.is_candidate);
         self.leader().filter(|_| is_used)
-    }
-
-    fn status_of_other_primary(&self) -> PrimaryStatus {
-        self.primary()
-            .cloned()
-            .map_or(PrimaryStatus::Pending, PrimaryStatus::Elsewhere)
-    }
-
-    /// Chooses the primary of the current view.
-    pub(super) fn elect_primary(&self) -> Option<Origin> {
-        let me = self
-            .atomic
-            .primary
-            .incarnation
-            .filter(|_| self.limits.is_primary_candidate && self.is_in_view())
-            .map(|incarnation| (incarnation, self.origin()));
-        let (_, oldest) = self
-            .peers_in_view()
-            .filter(|(_, peer)| peer.redis_role.is_candidate)
-            .map(|(origin, peer)| (peer.member.incarnation, origin))
-            .chain(me)
-            .min()?;
-        Some(oldest)
     }
 
     /// Announces the address of this node's Redis port to its peers, and the host and port that
@@ -204,13 +118,9 @@ impl State {
     }
 
     /// Whether the commands of this node's Redis clients have to wait for a primary.
-    pub(crate) fn lacks_primary(&self, now: WallMs) -> bool {
+    pub(crate) fn lacks_primary(&self) -> bool {
         self.limits.is_primary_candidate
-            && match self.primary_origin() {
-                None => true,
-                Some(_) if self.is_primary() => !self.is_leader() && !self.has_lease(now),
-                Some(primary) => !self.peers.get(&primary).is_some_and(Peer::is_linked),
-            }
+            && (self.leader()).is_none_or(|leader| self.peers.is_unlinked(leader))
     }
 
     fn redis_role(&self) -> RedisRole {

@@ -1,4 +1,4 @@
-//! The queue of atomic commands that wait until this node may serve.
+//! The queue of atomic commands that wait for a round or for their dependencies.
 //!
 //! A caller's commands are executed in the order of their numbers, and callers are served in order
 //! of arrival. A later call depends on all that an earlier one does, so only each caller's first
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use headcount_cluster::Origin;
 use headcount_cluster::primitives::knobs::Knob;
 
-use super::home::CallRequest;
+use super::execution::CallRequest;
 use crate::types::limits::{MAX_PARKED_BYTES, MAX_PARKED_COMMANDS};
 
 #[derive(Debug)]
@@ -80,13 +80,6 @@ impl CallQueue {
         self.len -= 1;
         self.bytes -= request.command.byte_len();
         Some(request)
-    }
-
-    /// All calls, with those of each caller in order.
-    pub(super) fn into_calls(self) -> impl Iterator<Item = (Origin, CallRequest)> {
-        self.by_caller.into_iter().flat_map(|(caller, calls)| {
-            calls.into_values().map(move |call| (caller, *call.request))
-        })
     }
 
     pub(super) fn drop_caller(&mut self, caller: Origin) {

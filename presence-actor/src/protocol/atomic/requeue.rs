@@ -1,7 +1,7 @@
 //! Requeueing of list elements that were popped for a local call whose caller is no longer waiting.
 //!
-//! With `any`, two home nodes may pop the same element. It is not requeued if another pop of it is
-//! known, because that caller may have received it.
+//! The leaders of two generations may pop the same element, and `LREM` may remove it meanwhile. It is
+//! not requeued if another pop of it is known, because that caller may have received it.
 
 use headcount_cluster::{Origin, WallMs};
 
@@ -55,8 +55,8 @@ impl State {
         dot: Dot,
         call: Option<(Origin, u64)>,
     ) -> RequeueAt {
-        if self.node.is_none() {
-            return RequeueAt::Position(element); // a standalone node is the only home node
+        if self.is_standalone() {
+            return RequeueAt::Position(element);
         }
         if call.is_none() && element.origin == dot.origin && !self.keyspace.keep_tombstones {
             return RequeueAt::Position(element); // this node never had a peer, so no other node had the element

@@ -1,7 +1,7 @@
-//! Stored replies: the deduplication of atomic commands across home nodes.
+//! Stored replies: the deduplication of atomic commands across leaders.
 //!
 //! Replies arrive in operations and in snapshots. One to a local call ends that call. Every node
-//! stores the others, because it may become the home node to which their calls are resent. A reply is
+//! stores the others, because it may become the leader to which their calls are resent. A reply is
 //! dropped once its caller has acknowledged and applied it, or is Gone.
 
 use headcount_cluster::Origin;

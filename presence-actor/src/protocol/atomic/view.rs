@@ -1,65 +1,14 @@
-//! Home node selection.
-//!
-//! A node's *view* is the set of nodes that it considers Up, ready, reachable by all others, and
-//! not [slow](crate::protocol::monitoring::slow_nodes). A key's home node is a function of the view. Each call needs
-//! the view several times, so the view is cached until it is invalidated.
+//! The view: the nodes that this one considers Up, ready, reachable by all others, and not
+//! [slow](crate::protocol::monitoring::slow_nodes).
 
-use std::collections::BTreeMap;
-
-use headcount_cluster::primitives::rendezvous;
-use headcount_cluster::{NodeId, Origin};
+use headcount_cluster::Origin;
 
 use crate::protocol::State;
 use crate::protocol::peers::Peer;
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct View {
-    pub(super) nodes: BTreeMap<Origin, NodeId>,
-    /// The home node of every key, if there is one.
-    pub(super) primary: Option<Origin>,
-    id: u64,
-}
-
 impl State {
-    /// The nodes from which home nodes are chosen.
-    pub(super) fn view(&self) -> &View {
-        let view = self.atomic.view.get_or_init(|| self.build_view());
-        debug_assert_eq!(
-            *view,
-            self.build_view(),
-            "the view changed without being recorded"
-        );
-        view
-    }
-
-    fn build_view(&self) -> View {
-        let me = self
-            .node
-            .iter()
-            .filter(|_| self.is_in_view())
-            .map(|node| (self.origin(), node.clone()));
-        let nodes: BTreeMap<_, _> = me
-            .chain(
-                self.peers_in_view()
-                    .map(|(origin, peer)| (origin, peer.member.node.clone())),
-            )
-            .collect();
-        // Nodes that disagree about the primary have different views, and grant each other no lease.
-        let primary = self.elect_primary();
-        let names: Vec<u8> = nodes
-            .keys()
-            .chain(&primary)
-            .flat_map(|origin| origin.0.to_le_bytes())
-            .collect();
-        View {
-            nodes,
-            primary,
-            id: xxhash_rust::xxh3::xxh3_64(&names),
-        }
-    }
-
     /// Whether this node is in its own view.
-    pub(super) fn is_in_view(&self) -> bool {
+    fn is_in_view(&self) -> bool {
         self.node.is_some()
             && self.is_advertised_ready()
             && !self.peers.is_excluded(self.origin())
@@ -71,7 +20,7 @@ impl State {
         peers.filter(|(origin, peer)| self.is_peer_in_view(*origin, peer))
     }
 
-    pub(super) fn is_peer_in_view(&self, origin: Origin, peer: &Peer) -> bool {
+    fn is_peer_in_view(&self, origin: Origin, peer: &Peer) -> bool {
         peer.up && peer.ready && peer.slow_cause.is_none() && !self.peers.is_excluded(origin)
     }
 
@@ -81,27 +30,6 @@ impl State {
             Some(peer) => self.is_peer_in_view(origin, peer),
             None => origin == self.origin() && self.is_in_view(),
         }
-    }
-
-    pub(in crate::protocol) fn view_id(&self) -> u64 {
-        self.view().id
-    }
-
-    /// The home of a key, by this node's view. With `majority` it is the leader, if there is one.
-    pub(crate) fn home_of(&self, key: &[u8]) -> Option<Origin> {
-        if self.requires_majority() {
-            return self.leader();
-        }
-        if self.peers.is_empty() {
-            return Some(self.origin());
-        }
-        let View { nodes, primary, .. } = self.view();
-        let by_hash = || {
-            let home = rendezvous::home(key, nodes.values());
-            let found = nodes.iter().find(|(_, node)| Some(*node) == home);
-            found.map_or(self.origin(), |(origin, _)| *origin)
-        };
-        Some(primary.unwrap_or_else(by_hash))
     }
 
     /// Whether any node that takes over this one's keys will have its operations up to `seq`: another
@@ -122,8 +50,8 @@ impl State {
         }
     }
 
-    /// Whether this node is the home node of a key, in its own view.
-    pub fn is_home(&self, key: &[u8]) -> bool {
-        self.home_of(key) == Some(self.origin())
+    /// Whether this node executes the atomic commands on a key.
+    pub fn is_home(&self, _key: &[u8]) -> bool {
+        self.is_executor()
     }
 }

@@ -30,7 +30,6 @@ use crate::protocol::State;
 use crate::protocol::atomic::Chore;
 use crate::protocol::event::StateEvent;
 use crate::protocol::peers::Peer;
-use crate::telemetry::uptime::Uptime;
 
 /// The time between two checks for each peer, so that a node sends at most 100 requests a second.
 const CHECK_INTERVAL_PER_PEER_MS: u64 = 10;
@@ -47,8 +46,6 @@ pub(crate) struct ExpiryChecks {
     /// The number of the last `ExpiryCheck`, for any purpose.
     last_number: u64,
     last_started_at: WallMs,
-    /// Since when fewer than half of the nodes are Up.
-    minority_since: Option<Uptime>,
     isolation: Option<Isolation>,
     /// Whether expired keys are kept, because fewer than half of the nodes are Up.
     is_suspended: bool,
@@ -97,7 +94,7 @@ impl State {
         };
         if deadline.at > now {
             self.replica.keyspace.deadlines.set(&key, Some(deadline.at));
-        } else if !self.is_responsible_for(&key, self.origins.name(deadline.set_by)) {
+        } else if !self.is_executor() {
             self.replica.keyspace.deadlines.mark_overdue(key);
         } else if !self.is_confirmed(&key, deadline) {
             match &mut self.expiry.isolation {
@@ -111,7 +108,7 @@ impl State {
         } else if self.may_lack_renewal(deadline) {
             self.replica.keyspace.deadlines.mark_overdue(key);
         } else {
-            if self.requires_majority() {
+            if self.is_leader() {
                 // It stays hidden until a round removes it, which may be another leader's.
                 self.replica.keyspace.deadlines.mark_overdue(key.clone());
             }
@@ -152,10 +149,10 @@ impl State {
         removal: &Erasure<'_>,
         now: WallMs,
     ) {
-        // The home node acts only for an author that cannot, so that a list is not restored twice.
+        // The leader acts only for an author that cannot, so that a list is not restored twice.
         let is_task_of_this_node = |author| {
             author == self.origin()
-                || self.peers.get(&author).is_none_or(|peer| !peer.up) && self.is_home(key)
+                || self.peers.get(&author).is_none_or(|peer| !peer.up) && self.is_leader()
         };
         let author = self.unobserved_renewal(key, removal, now);
         if author.is_some_and(is_task_of_this_node) {
@@ -178,24 +175,9 @@ impl State {
         }
     }
 
-    /// Whether this node acts on a key's deadline. That is the task of the node that set it, or of
-    /// the key's home node while that one is not in the view. With `majority` it is the leader's,
-    /// because no other node knows of a renewal that is about to be committed.
-    fn is_responsible_for(&self, key: &[u8], set_by: Origin) -> bool {
-        if self.requires_majority() {
-            self.is_leader()
-        } else if self.peers.is_empty() {
-            true
-        } else if self.is_origin_in_view(set_by) {
-            set_by == self.origin()
-        } else {
-            self.is_origin_in_view(self.origin()) && self.is_home(key)
-        }
-    }
-
     /// Whether no other node has to be asked.
     fn is_only_node(&self) -> bool {
-        self.node.is_none() || self.peers.is_empty() && self.is_half_of_cluster(|_| false)
+        self.peers.is_empty() && !self.lacks_majority()
     }
 
     /// Whether another origin's deadline cannot be trusted yet, because this node's clock is
@@ -282,8 +264,8 @@ impl State {
             let reports = check.reports.iter();
             reports.filter_map(move |(origin, report)| is_up(origin).then_some(report))
         };
-        let is_half = self.is_half_of_cluster(|peer| peer.up && has_answered(peer.member.origin()));
-        if !is_half && self.expiry.isolation.is_none()
+        let has_majority = !self.lacks_majority();
+        if !has_majority && self.expiry.isolation.is_none()
             || !reports().all(|report| self.has_applied(&report.vector))
         {
             return;
@@ -295,7 +277,7 @@ impl State {
         if reports().any(|report| report.has_merged_all_files) {
             self.record_all_files_merged();
         }
-        if is_half {
+        if has_majority {
             self.expiry.confirmed_until = self.expiry.confirmed_until.max(until);
         } else if let Some(isolation) = &mut self.expiry.isolation {
             isolation.record_check(until, &self.replica);
@@ -304,24 +286,11 @@ impl State {
         self.replica.keyspace.deadlines.recheck_unconfirmed();
     }
 
-    /// Whether this node and the selected peers are at least half of the cluster, so that they
-    /// overlap with every majority.
-    fn is_half_of_cluster(&self, is_selected: impl Fn(&Peer) -> bool) -> bool {
-        if self.requires_majority() {
-            return !self.lacks_majority();
-        }
-        let is_persistent = |node: &NodeId| self.is_registered_as_persistent(node);
-        self.peers
-            .overlaps_every_majority(is_selected, is_persistent, self.expiry.minority_since)
-    }
-
     /// Periodic work of a gossip round.
     pub(super) fn expiry_round(&mut self, now: WallMs) {
-        let is_minority = !self.is_half_of_cluster(|peer| peer.up);
-        self.update_isolation(is_minority && !self.requires_majority(), now);
-        let uptime = self.uptime.uptime();
+        let is_minority = self.lacks_majority();
+        self.update_isolation(is_minority, now);
         let checks = &mut self.expiry;
-        checks.minority_since = is_minority.then(|| checks.minority_since.unwrap_or(uptime));
         let round = self.replica.uptime.round();
         let age = checks.pending.as_ref().map(|it| round - it.started_in);
         let has_kept_keys = checks.isolation.as_ref().is_some_and(|it| it.has_kept_keys);
@@ -372,14 +341,13 @@ impl State {
         }
     }
 
-    /// Removes deadlines whose data is gone, where this node is the key's home.
+    /// Removes deadlines whose data is gone.
     fn remove_orphans(&mut self, now: WallMs) {
-        if self.disk.awaits_files {
+        if !self.is_executor() || self.disk.awaits_files {
             return;
         }
-        let orphans = self.keyspace.orphans.iter();
-        let own: Vec<Blob> = orphans.filter(|key| self.is_home(key)).cloned().collect();
-        for key in own {
+        let orphans: Vec<Blob> = self.keyspace.orphans.iter().cloned().collect();
+        for key in orphans {
             self.add_chore(Chore::RemoveOrphan(key), now);
         }
     }

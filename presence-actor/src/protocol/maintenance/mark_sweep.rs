@@ -1,6 +1,6 @@
 //! Garbage collection of the marks of deleted sorted sets.
 //!
-//! A node removes those of the keys whose home node it is. As with expiry in Redis, the scan is slow
+//! The leader removes them. As with expiry in Redis, the scan is slow
 //! unless it finds much to remove.
 
 use headcount_cluster::WallMs;
@@ -14,14 +14,13 @@ const MAX_IDLE_SEGMENTS: usize = 8;
 
 impl State {
     pub(super) fn sweep_marks(&mut self, now: WallMs) {
-        if self.is_incomplete() {
+        if !self.is_executor() || self.is_incomplete() {
             return;
         }
         let mut idle_segments = 0;
         for _ in 0..MAX_SEGMENTS {
-            let (mut stale, next) = self.stale_marks(self.mark_cursor);
+            let (stale, next) = self.stale_marks(self.mark_cursor);
             self.mark_cursor = next;
-            stale.retain(|key| self.is_home(key));
             idle_segments += usize::from(stale.is_empty());
             for key in stale {
                 self.add_chore(Chore::RemoveMark(key), now);

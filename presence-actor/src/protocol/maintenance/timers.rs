@@ -74,10 +74,7 @@ impl State {
 
     /// Notes that the process is running, which ends any stall.
     pub(in crate::protocol) fn detect_stall(&mut self, now: WallMs) {
-        let stall = self.replica.stalls.record_work(now);
-        self.atomic
-            .lease
-            .handle_stall(stall, self.replica.uptime.round());
+        self.replica.stalls.record_work(now);
     }
 
     /// Runs the periodic work of one gossip round.
@@ -109,7 +106,7 @@ impl State {
         self.atomic_round(now);
         self.update_readiness();
         self.trust_clock_if_alone();
-        self.health_round(now);
+        self.health_round();
         self.report_changes();
     }
 

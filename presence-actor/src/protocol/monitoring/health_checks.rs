@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use headcount_cluster::{NodeId, WallMs};
+use headcount_cluster::NodeId;
 
 use crate::protocol::State;
 use crate::telemetry::health::{Condition, DiskSpace, Health};
@@ -86,10 +86,10 @@ impl State {
         missing
     }
 
-    pub(in crate::protocol) fn health_round(&mut self, now: WallMs) {
+    pub(in crate::protocol) fn health_round(&mut self) {
         self.volumes_round();
         let has_majority = self.readiness.is_ready() && !self.lacks_majority();
         let since = self.health.no_primary_since.unwrap_or(self.uptime.uptime());
-        self.health.no_primary_since = (has_majority && self.lacks_primary(now)).then_some(since);
+        self.health.no_primary_since = (has_majority && self.lacks_primary()).then_some(since);
     }
 }

@@ -10,9 +10,8 @@
 //! 7. Every origin index in use refers to an origin that is either not forgotten, or dormant
 //!    (forgotten, but its entries remain).
 //! 8. The indexes of Gone origins, origins that have written, and ready peers are exact.
-//! 9. The view used to choose home nodes matches the peers' state, unless an update is pending.
-//! 10. A register's cached value and expiry match its entries.
-//! 11. The length of a set, hash or list is the number of its visible entries, and likewise for the
+//! 9. A register's cached value and expiry match its entries.
+//! 10. The length of a set, hash or list is the number of its visible entries, and likewise for the
 //!     keyspace.
 
 #![cfg(test)]
@@ -42,7 +41,7 @@ impl State {
         self.check_indices(&expected);
         self.check_cached_indexes();
         let keys = self.replica.keys(WallMs(0));
-        assert_eq!(keys.len(), keys.iter().count(), "(11) keys");
+        assert_eq!(keys.len(), keys.iter().count(), "(10) keys");
         for (_, state) in self.origins.iter() {
             if let Some(first) = state.log.first() {
                 assert!(first <= state.applied, "(3) {:?}", state.origin);
@@ -91,7 +90,6 @@ impl State {
             .map(|(origin, _)| *origin)
             .collect();
         assert_eq!(self.readiness.ready_peers, ready, "(8) ready");
-        assert!(self.closed || self.is_view_current(), "(9)");
     }
 
     fn check_indices(&self, expected: &Ledger) {
@@ -169,20 +167,20 @@ impl Replica {
     fn check_lengths(&self, key: &Blob, key_state: &KeyState) {
         let authors = &self.origins;
         if let Some(set) = key_state.set() {
-            assert_eq!(set.len(authors), set.iter(authors).count(), "(11) {key:?}");
+            assert_eq!(set.len(authors), set.iter(authors).count(), "(10) {key:?}");
         }
         if let Some(hash) = key_state.hash() {
             let visible = hash
                 .registers
                 .values()
                 .filter_map(|register| register.view(authors));
-            assert_eq!(hash.len(authors), visible.count(), "(11) {key:?}");
+            assert_eq!(hash.len(authors), visible.count(), "(10) {key:?}");
         }
         if let Some(list) = key_state.list() {
             assert_eq!(
                 list.len(authors),
                 list.iter(authors).count(),
-                "(11) {key:?}"
+                "(10) {key:?}"
             );
         }
     }
@@ -192,12 +190,12 @@ impl Replica {
         assert_eq!(
             register.view(&self.origins),
             register.compute_view(&self.origins),
-            "(10) {key:?}"
+            "(9) {key:?}"
         );
         let expiry = register
             .winner(&self.origins, |_| true)
             .map(|(tag, _, expiry)| (tag.origin, expiry));
-        assert_eq!(register.expiry(&self.origins), expiry, "(10) {key:?}");
+        assert_eq!(register.expiry(&self.origins), expiry, "(9) {key:?}");
     }
 
     fn check_ledger(&self, expected: &Ledger) {

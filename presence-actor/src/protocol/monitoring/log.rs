@@ -69,17 +69,11 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
              including any who have left meanwhile; check the link to it and its bandwidth",
             MAX_CATCH_UP.as_secs()
         ),
-        StateEvent::ServingWithoutPeers { unresponsive } => warn!(
-            %node,
-            "this node is executing atomic commands without the agreement of nodes that are up but did not answer in \
-             time: {}",
-            join_names(unresponsive)
-        ),
         StateEvent::Lagging(lag) => log_lag(node, lag.as_ref()),
         StateEvent::ReadyWhileLagging(lag) => warn!(
             %node,
             "this node is ready, although it has not caught up in ten attempts: it is {lag}. Its reads are stale, and \
-             atomic commands on its keys wait. Give it more bandwidth, or write less"
+             its atomic commands wait. Give it more bandwidth, or write less"
         ),
         StateEvent::StillJoining { waiting_for } => info!(
             %node,

@@ -1,10 +1,10 @@
 //! Slow node detection: a node that responds much more slowly than the others stops serving atomic
-//! commands. It gives up the lead with `majority`, and leaves the view of home nodes with `any`.
+//! commands: it hands the lead to another voter.
 //!
 //! There is one rule for all causes. A `Probe` takes the path of a command: the link, the peer's
-//! process and, with `majority`, its disk. Each node compares its peers' response times, and sends
+//! process and its disk. Each node compares its peers' response times, and sends
 //! its verdict with each probe. Only the slow node itself counts the verdicts and announces the
-//! result. All nodes therefore agree on it, and it can hand over without losing a write.
+//! result. All nodes therefore agree on it.
 //!
 //! Invariant: a node remains slow only on the verdict of one that is not, so some node always serves.
 
@@ -20,7 +20,7 @@ use crate::telemetry::health::SlowCause;
 /// A link that delivers this much in a gossip round is busy, not slow.
 const BUSY_LINK_BYTES: usize = 256 * 1024;
 
-/// Gossip rounds after a primary was found starved in which its successor's load is blamed instead.
+/// Gossip rounds after a leader was found starved in which its successor's load is blamed instead.
 const SUCCESSION_ROUNDS: u64 = 150;
 
 #[derive(Debug, Default)]
@@ -38,29 +38,16 @@ pub(crate) struct SlowNodes {
 enum OwnState {
     #[default]
     Prompt,
-    /// It has become as slow as its predecessor as the primary. The commands are the cause, such as
+    /// It has become as slow as its predecessor as the leader. The commands are the cause, such as
     /// long scripts, and another handover would not help.
     Overloaded,
-    /// It no longer serves. The next home nodes will not ask it for its version vector, so it
-    /// announces that only when they have its writes up to `seq`.
-    HandingOver {
-        cause: SlowCause,
-        seq: u64,
-        /// The view that its peers have until then.
-        view: u64,
-    },
     Slow(SlowCause),
 }
 
 impl SlowNodes {
     /// Whether this node is slow.
     pub(in crate::protocol) fn is_slow(&self) -> bool {
-        matches!(self.own, OwnState::HandingOver { .. } | OwnState::Slow(_))
-    }
-
-    /// Whether this node has left that view, and has not announced it yet.
-    pub(in crate::protocol) fn is_handing_over(&self, peers_view: u64) -> bool {
-        matches!(self.own, OwnState::HandingOver { view, .. } if view == peers_view)
+        matches!(self.own, OwnState::Slow(_))
     }
 
     /// Whether this node responds slowly, but keeps its role.
@@ -71,7 +58,7 @@ impl SlowNodes {
     fn announced(&self) -> Option<SlowCause> {
         match self.own {
             OwnState::Slow(cause) => Some(cause),
-            OwnState::Prompt | OwnState::Overloaded | OwnState::HandingOver { .. } => None,
+            OwnState::Prompt | OwnState::Overloaded => None,
         }
     }
 }
@@ -89,17 +76,16 @@ impl State {
         let compared = self.compared_peers();
         self.measure(&compared, now);
         self.send_probes(&compared, now);
-        self.update_own_state(&compared, now);
+        self.update_own_state(&compared);
     }
 
     /// The peers that could serve atomic commands in place of this node.
     fn compared_peers(&self) -> Vec<Origin> {
-        let is_eligible = |origin| !self.requires_majority() || self.is_voter(origin);
-        if !self.is_advertised_ready() || !is_eligible(self.origin()) {
+        if !self.is_advertised_ready() || !self.is_voter(self.origin()) {
             return Vec::new();
         }
         let peers = self.peers.iter().filter(|(origin, peer)| {
-            peer.up && peer.ready && peer.has_been_linked && is_eligible(**origin)
+            peer.up && peer.ready && peer.has_been_linked && self.is_voter(**origin)
         });
         peers.map(|(origin, _)| *origin).collect()
     }
@@ -155,32 +141,20 @@ impl State {
         }
     }
 
-    fn update_own_state(&mut self, compared: &[Origin], now: WallMs) {
+    fn update_own_state(&mut self, compared: &[Origin]) {
         let before = self.slow_nodes.own;
-        let is_primary = self.is_leader() || self.is_primary();
+        let is_leader = self.is_leader();
         let is_successor = (self.slow_nodes.starved_peer_round)
             .is_some_and(|round| self.uptime.round() < round + SUCCESSION_ROUNDS);
-        let mut own = match (before, self.count_verdicts(compared)) {
+        let own = match (before, self.count_verdicts(compared)) {
             (_, None) => OwnState::Prompt,
-            (OwnState::Prompt, Some(SlowCause::Processor)) if is_primary && is_successor => {
+            (OwnState::Prompt, Some(SlowCause::Processor)) if is_leader && is_successor => {
                 OwnState::Overloaded
             }
-            (OwnState::Overloaded, Some(SlowCause::Processor)) if is_primary => before,
-            (OwnState::Prompt | OwnState::Overloaded, Some(cause)) => {
-                self.request_acks();
-                let seq = self.last_seq();
-                let view = self.view_id();
-                OwnState::HandingOver { cause, seq, view }
-            }
-            (OwnState::HandingOver { .. } | OwnState::Slow(_), Some(_)) => before,
+            (OwnState::Overloaded, Some(SlowCause::Processor)) if is_leader => before,
+            (OwnState::Prompt | OwnState::Overloaded, Some(cause)) => OwnState::Slow(cause),
+            (OwnState::Slow(_), Some(_)) => before,
         };
-        // A new incarnation numbers its writes from the start.
-        if let OwnState::HandingOver { cause, seq, .. } = own
-            && (self.requires_majority()
-                || (self.peers).is_replicated(&self.replica, seq.min(self.last_seq())))
-        {
-            own = OwnState::Slow(cause);
-        }
         if own == before {
             return;
         }
@@ -189,8 +163,6 @@ impl State {
             self.events.push_back(event);
         }
         let announced = self.slow_nodes.announced();
-        // Outside the view its requests had no answer, which must not count as a timeout of its peers.
-        self.discard_held_leases(now);
         self.slow_nodes.own = own;
         self.invalidate_view();
         let cause = self.slow_nodes.announced();
@@ -211,12 +183,8 @@ impl State {
         let verdicts = || prompt_peers().filter_map(|peer| peer.verdict_on_me);
         let cause = verdicts().max_by_key(|it| verdicts().filter(|other| other == it).count())?;
         let all_verdicts = peers().filter(|peer| peer.verdict_on_me.is_some()).count();
-        let is_only_primary = !self.requires_majority()
-            && self.limits.is_primary_candidate
-            && !prompt_peers().any(|peer| peer.redis_role.is_candidate);
         (2 * verdicts().count() >= prompt_peers().count()
-            && (self.slow_nodes.own != OwnState::Prompt || 2 * all_verdicts > compared.len() + 1)
-            && !is_only_primary)
+            && (self.slow_nodes.own != OwnState::Prompt || 2 * all_verdicts > compared.len() + 1))
             .then_some(cause)
     }
 

@@ -8,10 +8,8 @@
 //! |---|---|---|
 //! | [`connected_nodes`](Peers::connected_nodes) | the startup quorum | what `cluster_size` lacks |
 //! | [`up_count`](Peers::up_count) | health | the same |
-//! | [`sees_majority`](Peers::sees_majority) | whether a claim is doubtful | Down, unless presumed dead; half of the nodes may have crashed |
-//! | [`may_be_cut_off`](Peers::may_be_cut_off) | whether a save is confirmed | Down, unless crashed or presumed dead |
-//! | [`is_outnumbered`](Peers::is_outnumbered) | the same for a durable room, and who loses a tied vote | the same |
-//! | [`overlaps_every_majority`](Peers::overlaps_every_majority) | whether expired keys are removed | Down with data, or timed out while this node was in a minority |
+//! | [`may_be_cut_off`](Peers::may_be_cut_off) | whether a stop is recorded | Down, unless crashed or presumed dead |
+//! | [`is_outnumbered`](Peers::is_outnumbered) | whether an unlisted player is offline | the same |
 //! | [`are_most_absent`](Peers::are_most_absent) | whether unknown authors time out | silent or timed out |
 //! | [`is_majority_of_known`](Peers::is_majority_of_known) | whether Raft may start | Down or timed out |
 //! | [`running_nodes`](Peers::running_nodes) | who votes on conflicting claims | only those that are rejoining |
@@ -194,13 +192,6 @@ impl Peers {
             .chain(self.rejoining.keys())
     }
 
-    /// Whether more than half of the members are Up, or half if not all others may be running. A node
-    /// behind a firewall that rejects takes the others for crashed, so fewer never suffice.
-    pub(crate) fn sees_majority(&self) -> bool {
-        let members = 1 + self.counted().filter(|peer| !peer.is_presumed_dead).count();
-        2 * self.up_count() >= members && !self.may_be_cut_off()
-    }
-
     /// Whether at least half of the members that may be running are Down.
     pub(crate) fn may_be_cut_off(&self) -> bool {
         self.silent_count() >= self.up_count()
@@ -218,26 +209,6 @@ impl Peers {
             .filter(|peer| !peer.up && !peer.is_presumed_dead);
         down.filter(|peer| !self.has_exited(peer.member.origin()))
             .count()
-    }
-
-    /// Whether this node and the selected peers are at least half of the nodes that may have data.
-    ///
-    /// Nodes that have timed out since `minority_since` count, because they are probably running
-    /// together, unlike those that a majority has lost one by one.
-    pub(crate) fn overlaps_every_majority(
-        &self,
-        is_selected: impl Fn(&Peer) -> bool,
-        is_persistent: impl Fn(&NodeId) -> bool,
-        minority_since: Option<Uptime>,
-    ) -> bool {
-        let may_have_data = |it: &Member| !self.has_exited(it.origin()) || is_persistent(&it.node);
-        let selected = self.counted().filter(|peer| is_selected(peer));
-        let others = self
-            .counted()
-            .filter(|peer| !is_selected(peer) && may_have_data(&peer.member));
-        let timed_out = self.timed_out.values();
-        let timed_out = timed_out.filter(|at| minority_since.is_some_and(|since| since <= **at));
-        1 + selected.count() >= others.count() + timed_out.count()
     }
 
     /// Whether more nodes are silent or have timed out than are Up.

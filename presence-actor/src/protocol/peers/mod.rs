@@ -55,13 +55,13 @@ pub(crate) type Recipients = SmallVec<[Origin; MAX_RECIPIENTS]>;
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
     by_origin: BTreeMap<Origin, Peer>,
-    /// Live nodes that some other nodes cannot reach. They are not home nodes for any key.
+    /// Live nodes that some other nodes cannot reach. They are the last choice as the leader.
     excluded: BTreeSet<Origin>,
     /// Nodes that timed out, and when. They may be on the other side of a partition.
     timed_out: BTreeMap<NodeId, Uptime>,
     /// Origins that have certainly ended, and when.
     exited: BTreeMap<Origin, Uptime>,
-    /// The same with `majority`, where a crash is only a hint.
+    /// Origins whose ports refuse connections, and since when. That is only a hint.
     seemingly_crashed: BTreeMap<Origin, Uptime>,
     /// Nodes that became Gone while they were Up, and when. After a long partition, each side
     /// reports the nodes of the other as Gone, and they return with new incarnations.

@@ -11,7 +11,6 @@ use headcount_cluster::{GoneReason, NodeId, Origin, WallMs};
 
 use crate::collections::blob::Blob;
 use crate::format::subscription_kind::SubscriptionKind;
-use crate::format::term_origin;
 use crate::format::wire::{self, Frame, KnownVersions};
 use crate::protocol::atomic::CallRequest;
 use crate::protocol::peers::{CompareRequest, Handshake};
@@ -187,7 +186,6 @@ impl State {
                         after,
                         dependencies,
                     },
-                    now,
                 );
             }
             Frame::AtomicReplyAfter {
@@ -205,13 +203,6 @@ impl State {
             } => self.handle_wait(from, number, &keys, since, now),
             Frame::CancelWait { number } => self.remove_waiter(from, number, now),
             Frame::Offer { number, key } => self.handle_offer(from, number, key),
-            Frame::LeaseRequest(terms) => self.handle_lease_request(from, terms, false, now),
-            Frame::LeaseRenewal(terms) => self.handle_lease_request(from, terms, true, now),
-            Frame::LeaseReply {
-                number,
-                vector,
-                used,
-            } => self.handle_lease_response(from, number, vector, used, now),
             Frame::Status(status) => self.handle_status(from, *status),
             Frame::LeaveAck => self.handle_leave_ack(from),
             Frame::Raft {
@@ -222,6 +213,9 @@ impl State {
             // These are retired.
             Frame::Vote
             | Frame::Confirmed
+            | Frame::LeaseRequest
+            | Frame::LeaseReply
+            | Frame::LeaseRenewal
             | Frame::LeaseExpired
             | Frame::PopsRequest
             | Frame::PopsReply
@@ -242,7 +236,7 @@ impl State {
             | Frame::Fragment { .. }
             | Frame::Snapshot { .. } => {}
         }
-        // Any other frame may unblock a call or a home node.
+        // Any other frame may unblock a call or a round.
         self.wake_atomic();
     }
 
@@ -467,13 +461,8 @@ impl State {
             self.origin_gc.outnumbered_at = age;
         }
         for ix in self.origins.indices() {
-            let state = self.origins.get(ix);
-            let origin = state.origin;
-            // A term from a file that was written with `majority`. No later leader will end it.
-            if term_origin::is_term(origin) && !state.is_member && !self.requires_majority() {
-                self.declare_gone(origin, GoneReason::Reported, now);
-            }
             let (state, status) = (self.origins.get(ix), self.origins.status(ix));
+            let origin = state.origin;
             let OriginStatus::Hidden { since } = status else {
                 continue;
             };

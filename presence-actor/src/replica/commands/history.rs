@@ -15,7 +15,6 @@ use crate::format::encoding::history::{Lifetime, StoredMessage};
 use crate::format::op::Action;
 use crate::replica::{CallContext, Replica};
 use crate::types::error::{Error, Result};
-use crate::types::home_requires::HomeRequires;
 use crate::types::limits::{HISTORY_LINGER, MAX_TRIMMED_PER_PUBLISH};
 use crate::types::message_id::MessageId;
 
@@ -83,17 +82,12 @@ impl Replica {
 
     /// Generates an id above `last_id` for a history or a stream whose last element is `last`.
     pub(super) fn generate_id(
-        &mut self,
+        &self,
         last_id: MessageId,
         last: Option<ElementKey>,
         now: WallMs,
     ) -> MessageId {
-        // A partitioned predecessor may have used ids up to its timestamp bound. Until the clock
-        // passes that bound, counting up from it keeps ids growing even if the key is deleted.
-        self.id_floor = self.id_floor.next().max(MessageId(self.earliest_stamp.0));
-        let id = MessageId::first_at(now)
-            .max(self.id_floor)
-            .max(last_id.next());
+        let id = MessageId::first_at(now).max(last_id.next());
         if last.is_some_and(|last| last.origin != self.writer()) {
             // If the last id is ahead of the clock, the predecessor has been counting up from it.
             return id.max(MessageId::first_at(last_id.time().plus_ms(1)));
@@ -177,27 +171,16 @@ impl Replica {
 
     /// The stored messages of a history, newest first, including expired ones. Each comes with
     /// the operation that wrote it.
-    ///
-    /// With `majority`, a home node has all acknowledged messages before it appends. A message that
-    /// its successor does not refer to was therefore never acknowledged: it was written by a
-    /// partitioned home node, and its call has failed or was executed again. Those are skipped.
     pub(crate) fn messages_newest_first(
         &self,
         key: &[u8],
         now: WallMs,
     ) -> Result<impl Iterator<Item = (Dot, StoredMessage<'_>)> + use<'_>> {
-        let keeps_all = self.limits.home_requires != HomeRequires::Majority;
-        let mut expected = MessageId(u64::MAX);
         let elements = self.elements(key, now)?.rev();
-        let messages = elements.filter_map(|(ElementKey { origin, seq, .. }, element)| {
-            Some((Dot { origin, seq }, StoredMessage::decode(element)?))
-        });
-        Ok(messages.filter(move |(_, message)| {
-            let is_kept = keeps_all || message.id <= expected;
-            if is_kept {
-                expected = message.previous;
-            }
-            is_kept
-        }))
+        Ok(
+            elements.filter_map(|(ElementKey { origin, seq, .. }, element)| {
+                Some((Dot { origin, seq }, StoredMessage::decode(element)?))
+            }),
+        )
     }
 }

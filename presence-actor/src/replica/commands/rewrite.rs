@@ -142,7 +142,7 @@ impl Replica {
         let Some(element) = list.elements.get(&at) else {
             return Ok(Vec::new());
         };
-        if should_move_preceding(list, at, self.clamp_primary_stamp(stamp)) {
+        if should_move_preceding(list, at, stamp) {
             let (mut removed, mut values): (Vec<ElementKey>, Vec<(i64, Blob)>) = list
                 .range(at.position..at.position + 1, &self.origins)
                 .take_while(|(name, _)| {

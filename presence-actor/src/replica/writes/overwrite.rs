@@ -154,10 +154,7 @@ impl Replica {
         action: impl FnOnce(T) -> Action<'a>,
     ) -> Option<T> {
         let stamp = self.clock.peek(now);
-        if self.is_staging()
-            || !self.unfenced.is_empty()
-            || self.clamp_primary_stamp(stamp) != stamp
-        {
+        if self.is_staging() || !self.unfenced.is_empty() {
             return None;
         }
         self.start_writing();

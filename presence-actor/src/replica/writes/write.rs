@@ -17,14 +17,11 @@ use crate::replica::origin::Origins;
 use crate::replica::store::keyspace::ApplyMode;
 use crate::types::limits::MAX_OP_BATCH_BYTES;
 
-/// The call for which a home node executes a command, and the range of timestamps that it may
-/// write.
+/// The call for which the leader executes a command.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CallContext {
     pub(crate) caller: Origin,
     pub(crate) number: u64,
-    pub(crate) earliest: Hlc,
-    pub(crate) latest: Hlc,
 }
 
 /// An operation that popped an element, carries a reply, or both.
@@ -78,33 +75,19 @@ impl Replica {
         if let Some(key) = action.key() {
             self.hot_keys.record(key);
         }
-        let mut op = Op {
+        let result = reply_to.map(|(CallContext { caller, number }, reply)| {
+            let reply = reply.clone();
+            Box::new(CallReply {
+                caller,
+                number,
+                reply,
+            })
+        });
+        let op = Op {
             stamp: self.clock.tick(now),
-            result: None,
+            result,
             action,
         };
-        if let Some((
-            CallContext {
-                caller,
-                number,
-                earliest,
-                latest,
-            },
-            reply,
-        )) = reply_to
-        {
-            op.stamp = op.stamp.max(earliest).min(latest);
-            op.result = Some(Box::new(CallReply {
-                caller,
-                number,
-                reply: reply.clone(),
-            }));
-            // As with a peer's timestamp, the clock ignores one that is too far ahead.
-            let _ = self.clock.observe(op.stamp, now);
-        } else if self.clamp_primary_stamp(op.stamp) != op.stamp {
-            op.stamp = self.clamp_primary_stamp(op.stamp);
-            let _ = self.clock.observe(op.stamp, now);
-        }
         self.commit_op(&op, now);
     }
 
@@ -154,13 +137,6 @@ impl Replica {
             false,
             now,
         );
-    }
-
-    /// Moves a timestamp into the range of the primary's lease, while the primary executes commands.
-    #[inline]
-    pub(in crate::replica) fn clamp_primary_stamp(&self, stamp: Hlc) -> Hlc {
-        self.latest_primary_stamp
-            .map_or(stamp, |latest| stamp.max(self.earliest_stamp).min(latest))
     }
 
     /// Applies the next operation of another origin. `raw` is its encoded form.

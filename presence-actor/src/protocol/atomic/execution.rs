@@ -1,5 +1,4 @@
-//! The home node's side of atomic commands: executes them one at a time, as soon as this node may
-//! serve.
+//! The leader's side of atomic commands: queues the calls, and executes them one at a time.
 
 use headcount_cluster::{Origin, WallMs};
 
@@ -10,33 +9,28 @@ use super::requeue::RequeueAt;
 use crate::format::atomic::{AtomicCommand, AtomicReply, Dot, Rejection};
 use crate::format::wire::{Frame, WireVector};
 use crate::protocol::State;
+use crate::replica::CallContext;
 use crate::types::error::{Error, Result, TryAgain};
 
-/// A request to a home node.
+/// A request to the leader.
 #[derive(Debug)]
 pub(crate) struct CallRequest {
     pub(crate) number: u64,
     pub(crate) command: AtomicCommand,
-    /// The caller's last operation before the call. The home node must apply it first.
+    /// The caller's last operation before the call. The leader must apply it first.
     pub(crate) after: u64,
-    /// What other home nodes wrote for the caller. The home node must apply that first too.
+    /// What leaders wrote for the caller. The leader must apply that first too.
     pub(crate) dependencies: WireVector,
 }
 
 impl State {
-    /// Handles a call sent to this node as a key's home node.
-    pub(crate) fn handle_call(&mut self, caller: Origin, request: CallRequest, now: WallMs) {
-        let number = request.number;
-        let is_home = self.is_home(request.command.key());
-        let queue = if is_home {
-            &self.atomic.queue
-        } else {
-            &self.atomic.misrouted
-        };
+    /// Handles a call sent to this node as the leader.
+    pub(crate) fn handle_call(&mut self, caller: Origin, request: CallRequest) {
+        let (number, queue) = (request.number, &self.atomic.queue);
         if !self.should_execute(caller, number) {
             // The call already has a reply or has ended.
-        } else if self.closed || self.requires_majority() && !is_home {
-            self.send_reply(caller, number, Err(Rejection::NotHome));
+        } else if self.closed || !self.is_executor() {
+            self.send_reply(caller, number, Err(Rejection::NotLeader));
         } else if queue.contains(caller, number) {
             // The call was resent after a link broke.
         } else if !queue.has_room(&request) {
@@ -45,20 +39,11 @@ impl State {
                 number,
                 Err(Rejection::TryAgain(TryAgain::Overloaded)),
             );
-        } else if is_home {
-            self.acquire_lease(now);
+        } else {
             self.record_needed(&request.dependencies, caller);
             self.fetch_missing();
             self.atomic.queue.add(caller, request);
-        } else {
-            self.atomic.misrouted.add(caller, request);
         }
-    }
-
-    /// Drops the calls of a caller that will send them again, if it still needs them.
-    pub(super) fn drop_calls_of(&mut self, caller: Origin) {
-        self.atomic.queue.drop_caller(caller);
-        self.atomic.misrouted.drop_caller(caller);
     }
 
     #[cfg(test)]
@@ -74,7 +59,7 @@ impl State {
         );
     }
 
-    /// Whether a call still needs to be executed. The previous home node may have executed it, and
+    /// Whether a call still needs to be executed. The previous leader may have executed it, and
     /// its reply may have arrived since.
     fn should_execute(&self, caller: Origin, number: u64) -> bool {
         if caller == self.origin() {
@@ -88,19 +73,13 @@ impl State {
     /// carries the reply.
     pub(crate) fn handle_cancel(&mut self, caller: Origin, number: u64, now: WallMs) {
         self.atomic.queue.take(caller, number);
-        self.atomic.misrouted.take(caller, number);
         self.add_chore(Chore::Cancel(caller, number), now);
     }
 
     /// Tells a caller that its withdrawn call was not executed, unless it was.
     pub(super) fn confirm_cancel(&mut self, caller: Origin, number: u64) {
-        let (me, cancelled) = (self.origin(), Err(Rejection::Cancelled));
-        if self.requires_majority() {
-            if !self.atomic.replies.contains(caller, number) {
-                self.reply_after_round(caller, number, cancelled);
-            }
-        } else if !self.atomic.replies.contains_from(caller, number, me) {
-            self.send_reply(caller, number, cancelled);
+        if !self.atomic.replies.contains(caller, number) {
+            self.reply_after_round(caller, number, Err(Rejection::Cancelled));
         }
     }
 
@@ -108,28 +87,17 @@ impl State {
         self.send_atomic(caller, Frame::AtomicReply { number, outcome });
     }
 
-    /// Executes up to `budget` queued commands while this node may serve. Returns the remaining
-    /// budget.
+    /// Executes up to `budget` queued commands, in a round or on a standalone node. Returns the
+    /// remaining budget.
     pub(crate) fn execute_queued(&mut self, mut budget: usize, now: WallMs) -> usize {
         while budget > 0
+            && !self.is_round_full()
             && let Some((caller, number)) = self.next_queued()
-            && if self.is_in_round() {
-                !self.is_round_full()
-            } else {
-                self.check_lease(now)
-            }
+            && let Some(request) = self.atomic.queue.take(caller, number)
         {
             budget -= 1;
-            let Some(request) = self.atomic.queue.take(caller, number) else {
-                break;
-            };
-            if !self.should_execute(caller, request.number) {
-                continue;
-            }
-            if self.is_home(request.command.key()) {
+            if self.should_execute(caller, number) {
                 self.execute_for(caller, &request, now);
-            } else {
-                self.handle_call(caller, *request, now);
             }
         }
         budget
@@ -162,16 +130,13 @@ impl State {
             after: request.after,
             dependencies: &request.dependencies,
         };
-        // The dependencies of this node's own calls do not apply to this caller.
-        let unfenced = std::mem::take(&mut self.replica.unfenced);
         let executed = if self.is_overtaken(caller, request) {
-            // The caller may use a former home node's reply, which needs the same fence.
+            // The caller may use a former leader's reply, which needs the same fence.
             self.fence_before_command(request.command.key(), context);
             Err(Error::TryAgain(TryAgain::NoAnswer))
         } else {
             self.execute_call(&request.command, context, (!is_mine).then_some(number), now)
         };
-        self.replica.unfenced = unfenced;
         if let AtomicCommand::Pop {
             wait: Some(wait), ..
         } = request.command
@@ -194,17 +159,14 @@ impl State {
             && latest.has_overtaken(caller, command.key(), request.number)
     }
 
-    /// Executes a command of this node that need not wait.
+    /// Executes a command of a standalone node that need not wait.
     pub(super) fn execute_own(&mut self, command: &AtomicCommand, now: WallMs) -> Result<Executed> {
-        let dependencies = std::mem::take(&mut self.replica.unfenced);
         let caller = CallerContext {
             origin: self.origin(),
             after: 0,
-            dependencies: &dependencies,
+            dependencies: &[],
         };
-        let executed = self.execute_call(command, caller, None, now);
-        self.replica.unfenced = dependencies;
-        executed
+        self.execute_call(command, caller, None, now)
     }
 
     /// Executes a command. With the `number` of a call, the operation carries the reply.
@@ -217,8 +179,10 @@ impl State {
     ) -> Result<Executed> {
         self.fence_before_command(command.key(), caller);
         let before = self.last_seq();
-        let call = number.map(|number| self.call_context((caller.origin, number), now));
-        self.replica.earliest_stamp = self.earliest_stamp();
+        let call = number.map(|number| CallContext {
+            caller: caller.origin,
+            number,
+        });
         let reply = self.replica.execute_atomic(command, call, now)?;
         self.process_atomic_write();
         let seq = self.last_seq();
