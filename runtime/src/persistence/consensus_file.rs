@@ -1,4 +1,4 @@
-//! The file `consensus`, with the Raft vote and log of a node whose `home_requires` is `majority`.
+//! The file `consensus`, with the node's Raft vote and log.
 //!
 //! It has the blocks of the data file. Records are appended and synced as soon as the core has any,
 //! because commands wait for them. The core decides when the file is replaced by a shorter one, and

@@ -5,10 +5,10 @@
 //! stop growing while a reserve is still free. Truncating the old file to make room would be
 //! simpler, but a crash would then lose saved writes.
 //!
-//! A node without a Raft log then serves from memory. One with a log needs its disk even to delete,
-//! so it reports the volume as full a *margin* earlier. If the cluster then refuses growing writes,
-//! the remaining ones may use all space. If not, the files stop at the end of the margin.
-//! Rewrites renew the margin, but only up to half of the capacity, so three eighths of it stay free.
+//! A node needs its Raft log even to delete, so it reports the volume as full a *margin* earlier.
+//! If the cluster then refuses growing writes, the remaining ones may use all space. If not, the
+//! files stop at the end of the margin. Rewrites renew the margin, but only up to half of the
+//! capacity, so three eighths of it stay free.
 
 use std::io;
 use std::sync::Arc;
@@ -38,8 +38,8 @@ pub(crate) struct Budget {
     capacity: Option<u64>,
     /// By [`NodeFile`].
     files: [Usage; 3],
-    /// The free space when the reserve was set: at the start and after each rewrite of the data file,
-    /// but with a log only while the volume is full.
+    /// The free space when the reserve was set: when the volume became full, and after each rewrite of
+    /// the data file while it is.
     baseline: Option<u64>,
     /// Whether the data file takes no writes until it is rewritten.
     awaits_rewrite: bool,
@@ -69,15 +69,14 @@ struct Usage {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Policy {
     #[default]
-    WithoutLog,
-    WithLog,
-    /// With a log, while the cluster refuses growing writes.
+    Reserving,
+    /// While the cluster refuses growing writes.
     Draining,
 }
 
 impl DiskBudget for Budget {
     fn update(&mut self, state: &State) -> DiskSpace {
-        self.policy = Policy::WithLog;
+        self.policy = Policy::Reserving;
         self.min_checkpoint_bytes = Checkpoint::min_bytes(state);
         self.set_live_bytes(NodeFile::Data, state.data_bytes() as u64);
         self.space()
@@ -161,17 +160,14 @@ impl Budget {
         let growth = length.saturating_sub(self.files[file as usize].current);
         let written = if is_rewrite { length } else { growth };
         // A write that fails halfway would keep the space that deletions need.
-        if self.policy != Policy::WithoutLog
-            && file != NodeFile::Consensus
-            && written > free - free / LOG_HEADROOM_DIVISOR
-        {
+        if file != NodeFile::Consensus && written > free - free / LOG_HEADROOM_DIVISOR {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let fits = if is_rewrite && file == NodeFile::Data {
             // It may use the reserve, but must leave room for the rewrite after it.
-            self.policy != Policy::WithLog || 2 * length <= free + self.current_bytes()
+            self.policy != Policy::Reserving || 2 * length <= free + self.current_bytes()
         } else {
-            growth == 0 || growth + self.reserve(file, growth) <= free
+            growth == 0 || growth + self.reserve(file) <= free
         };
         if fits { Ok(()) } else { Err(reserved_error()) }
     }
@@ -180,7 +176,7 @@ impl Budget {
     /// rewrite in its place needs half the space.
     pub(super) fn check_snapshot(&self, bytes: u64) -> io::Result<()> {
         let needed = 2 * bytes + bytes / 4;
-        if self.policy != Policy::WithoutLog && self.free_bytes().is_some_and(|it| it < needed) {
+        if self.free_bytes().is_some_and(|it| it < needed) {
             return Err(reserved_error());
         }
         Ok(())
@@ -196,16 +192,13 @@ impl Budget {
         (self.capacity).is_none_or(|capacity| self.current_bytes() > capacity / 3)
     }
 
-    /// Whether a node with a log has reached its margin.
+    /// Whether the volume has reached its margin.
     pub(super) fn is_full(&self) -> bool {
         self.free_bytes().is_some_and(|it| it < self.wanted_bytes())
     }
 
     /// The free space below which the volume is full: enough to rewrite every file, and the margin.
     pub(crate) fn wanted_bytes(&self) -> u64 {
-        if self.policy == Policy::WithoutLog {
-            return 0;
-        }
         let rewritten = |it: Usage| it.current.min(it.live + it.backlog);
         let [data, copies, log] = self.files;
         let checkpoint = rewritten(data).max(self.min_checkpoint_bytes);
@@ -225,21 +218,20 @@ impl Budget {
         }
     }
 
-    /// What must remain free after a file has grown. It depends on the baseline, so that a node can
+    /// What a growing file must leave free. It depends on the baseline, so that a node can
     /// append at all on a volume that is already tight.
-    fn reserve(&self, file: NodeFile, growth: u64) -> u64 {
+    fn reserve(&self, file: NodeFile) -> u64 {
         let baseline = self.baseline.unwrap_or(0);
         match self.policy {
-            Policy::WithoutLog => ((self.current_bytes() + growth) / 3).min(baseline / 2),
             // Hosts can send their snapshots to other nodes.
-            Policy::WithLog | Policy::Draining if file == NodeFile::Copies => self.wanted_bytes(),
-            Policy::WithLog => baseline - self.margin().min(baseline / 2),
+            Policy::Reserving | Policy::Draining if file == NodeFile::Copies => self.wanted_bytes(),
+            Policy::Reserving => baseline - self.margin().min(baseline / 2),
             Policy::Draining => 0,
         }
     }
 
     fn update_baseline(&mut self) {
-        if self.policy == Policy::WithoutLog || self.is_full() {
+        if self.is_full() {
             self.baseline = self.baseline.or(self.free_bytes());
         } else if !self.awaits_rewrite {
             self.baseline = None;
@@ -288,20 +280,13 @@ mod tests {
     }
 
     #[test]
-    fn the_files_together_leave_a_quarter_of_the_space_or_half_of_what_was_free() {
-        for (data, free, limit) in [(100, 3900, 3000), (3600, 400, 3800)] {
-            let mut budget = budget(Policy::WithoutLog, data, free);
-            assert_eq!(longest(&budget, Data, Current), Some(limit));
-            budget.claim(Copies, Current, 50).unwrap();
-            assert_eq!(longest(&budget, Data, Current), Some(limit - 50));
-            assert_eq!(longest(&budget, Copies, Next), Some(limit - data));
-        }
+    fn nothing_is_refused_on_a_volume_of_unknown_size() {
         assert_eq!(longest(&Budget::default(), Data, Current), None);
     }
 
     #[test]
     fn a_log_fills_the_volume_a_margin_before_it_stops_and_never_stops_a_drain() {
-        let mut budget = budget(Policy::WithLog, 3000, 5000);
+        let mut budget = budget(Policy::Reserving, 3000, 5000);
         let spaces = [250, 251, 500, 501].map(|length| {
             budget.claim(Consensus, Current, length).unwrap();
             budget.space()
@@ -318,7 +303,7 @@ mod tests {
 
     #[test]
     fn the_data_file_cannot_take_the_space_that_a_long_log_had_during_its_rewrite() {
-        let mut budget = budget(Policy::WithLog, 3000, 5000);
+        let mut budget = budget(Policy::Reserving, 3000, 5000);
         budget.claim(Consensus, Current, 1200).unwrap();
         budget.set_live_bytes(Data, 3500);
         budget.claim(Data, Next, 3500).unwrap();
@@ -329,7 +314,7 @@ mod tests {
 
     #[test]
     fn a_rewrite_leaves_room_for_the_next_unless_the_cluster_needs_this_node() {
-        let mut budget = budget(Policy::WithLog, 100, 7900);
+        let mut budget = budget(Policy::Reserving, 100, 7900);
         assert_eq!(longest(&budget, Data, Next), Some(4000));
         budget.policy = Policy::Draining;
         assert_eq!(longest(&budget, Data, Next), Some(7900 - 7900 / 16));
@@ -338,7 +323,7 @@ mod tests {
     #[test]
     fn the_space_of_a_replaced_file_is_not_counted_twice() {
         for is_recorded in [false, true] {
-            let mut budget = budget(Policy::WithLog, 3000, 5000);
+            let mut budget = budget(Policy::Reserving, 3000, 5000);
             budget.claim(Consensus, Current, 1200).unwrap();
             budget.claim(Consensus, Next, 100).unwrap();
             let used_bytes = budget.used_bytes();

@@ -20,13 +20,9 @@ pub(crate) struct UnusedLog {
 }
 
 impl State {
-    /// Opens the log beside the data file that this state was read from. With `any`, it is applied
-    /// instead, as at its node's start.
+    /// Opens the log beside the data file that this state was read from.
     pub(crate) fn read_unused_log(&mut self, log: StoredLog) -> Option<UnusedLog> {
         self.open_log(log);
-        if !self.requires_majority() {
-            self.retire_log(self.uptime.last_round_at());
-        }
         let Consensus { raft, known, .. } =
             std::mem::replace(&mut self.consensus, Consensus::new(self.replica.origin()));
         known.exists().then_some(UnusedLog { raft, known })
@@ -65,17 +61,14 @@ impl State {
         self.wake_atomic();
     }
 
-    /// Whether the file `consensus` has this node's whole log, if it keeps one.
+    /// Whether the file `consensus` has this node's whole log.
     pub fn is_log_saved(&self) -> bool {
-        !self.requires_majority() || self.consensus.storage.is_saved()
+        self.consensus.storage.is_saved()
     }
 
     /// Whether the log of a node whose files were merged must be deleted. It stays if the node will
     /// return under its name, or if its vote may be needed in place of an absent voter's.
     pub fn should_retire_log_of(&self, node: &NodeId) -> bool {
-        if !self.requires_majority() {
-            return true;
-        }
         let (voters, present) = (self.required_names(false), self.present_nodes());
         !self.consensus.has_had_leader
             && !self.limits.voters.contains(node)
@@ -89,7 +82,7 @@ impl State {
 
     /// Stops waiting for a voter whose log a starting node has taken over and deleted.
     pub(crate) fn forget_retired_voter(&mut self, voter: &NodeId) {
-        if !self.requires_majority() || self.consensus.has_had_leader {
+        if self.consensus.has_had_leader {
             return;
         }
         self.consensus.retired.insert(voter.clone());

@@ -1,4 +1,4 @@
-//! Full volumes: with `majority`, writes that add data are refused before the voters run out of space.
+//! Full volumes: writes that add data are refused before the voters run out of space.
 //!
 //! Every command needs the Raft log, including those that delete data. So a node reports its volume
 //! as full while there is still room for deletions and for compaction, and keeps voting. All nodes
