@@ -20,6 +20,7 @@ pub mod request;
 mod session;
 pub mod subscriptions;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -216,13 +217,7 @@ pub async fn execute<N: ConsoleNode>(
             .unwrap_or(Err(error))?,
         ConsoleRequest::WrongPrefix(message) => reply::error(&message),
         ConsoleRequest::Members => node.members().await?,
-        ConsoleRequest::Forget(name) => match node.forget(&name) {
-            Ok(()) => reply::render(&Reply::Ok),
-            Err(reason) => reply::error(&format!(
-                "ERR cannot forget {}: {reason}",
-                reply::quote_if_needed(name.as_bytes())
-            )),
-        },
+        ConsoleRequest::Forget(names) => forget(node, &names),
         ConsoleRequest::Merge(other) => match node.merge(other) {
             Ok(()) => reply::render(&Reply::Ok),
             Err(reason) => reply::error(&format!("ERR cannot merge: {reason}")),
@@ -250,4 +245,23 @@ pub async fn execute<N: ConsoleNode>(
              commands",
         ),
     })
+}
+
+/// Tries every name, so that a node that has returned or is already forgotten keeps no other.
+fn forget(node: &impl ConsoleNode, names: &[String]) -> String {
+    let (mut forgotten, mut failures) = (Vec::new(), Vec::new());
+    for name in names.iter().collect::<BTreeSet<_>>() {
+        let quoted = reply::quote_if_needed(name.as_bytes());
+        match node.forget(name) {
+            Ok(()) => forgotten.push(quoted),
+            Err(reason) => failures.push(format!("cannot forget {quoted}: {reason}")),
+        }
+    }
+    if failures.is_empty() {
+        return reply::render(&Reply::Ok);
+    }
+    if !forgotten.is_empty() {
+        failures.push(format!("forgot only {}", forgotten.join(" ")));
+    }
+    reply::error(&format!("ERR {}", failures.join("; ")))
 }

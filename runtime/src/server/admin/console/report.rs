@@ -39,7 +39,7 @@ Queries    PRESENCES topic, PRESENCECOUNT topic, PRESENCEOF topic key, PRESENCEP
            PRESENCETOPICS key, PRESENCECOUNTS prefix,
            SUBSCRIBE headcount:presence:TOPIC, SUBSCRIBE headcount:presence-counts:PREFIX.
            Not with the Redis backend or without feature resp.
-Cluster    MEMBERS, FORGET name (removes a node that will not return), STATS, DIGEST, PING \
+Cluster    MEMBERS, FORGET name.. (removes nodes that will not return), STATS, DIGEST, PING \
                         [message],
            PROCEED (stops waiting for other nodes), MERGE id (merges with another cluster),
            SAVE [nodes] (waits until this node, or that many nodes, have all writes on disk)

@@ -20,7 +20,7 @@ pub enum ConsoleRequest {
     Run(Command),
     /// Like [`ConsoleRequest::Run`], but writes ephemeral entries owned by the node.
     RunOwned(Command),
-    /// Like [`ConsoleRequest::Run`], but increments atomically on the key's home node.
+    /// Like [`ConsoleRequest::Run`], but increments atomically on the leader.
     RunAtomic(Command),
     /// A command, or a form of one, that only the Redis port's command table has.
     Table {
@@ -35,8 +35,8 @@ pub enum ConsoleRequest {
     /// With no names, unsubscribes from everything of this kind.
     Unsubscribe(SubscriptionType, Vec<Bytes>),
     Members,
-    /// Removes a node that will not return.
-    Forget(String),
+    /// Removes nodes that will not return.
+    Forget(Vec<String>),
     /// Stops waiting for the rest of the cluster.
     Proceed,
     /// Merges with another cluster.
@@ -139,7 +139,10 @@ impl ConsoleRequest {
             ("track", 3..) => parse_track(&args[..2], Some(&args[2]), &args[3..])?,
             ("untrack", 2..) => parse_track(&args[..2], None, &args[2..])?,
             ("members", 0) => Self::Members,
-            ("forget", 1) => Self::Forget(String::from_utf8_lossy(&args[0]).into_owned()),
+            ("forget", 1..) => {
+                let name = |arg: &Bytes| String::from_utf8_lossy(arg).into_owned();
+                Self::Forget(args.iter().map(name).collect())
+            }
             ("stats" | "info", 0) => Self::Stats,
             ("info", 1..) => fall_through(parts, Error::WrongArity { command: name })?,
             ("proceed", 0) => Self::Proceed,
@@ -276,7 +279,10 @@ mod tests {
                 ConsoleRequest::Subscribe(SubscriptionType::Pattern, vec!["a*".into()]),
             ),
             ("MEMBERS", ConsoleRequest::Members),
-            ("FORGET pod-1", ConsoleRequest::Forget("pod-1".into())),
+            (
+                "FORGET a b",
+                ConsoleRequest::Forget(vec!["a".into(), "b".into()]),
+            ),
             ("MERGE 1f", ConsoleRequest::Merge("1f".parse().unwrap())),
             ("PING", ConsoleRequest::Ping(None)),
             ("PING hi", ConsoleRequest::Ping(Some("hi".into()))),
