@@ -26,7 +26,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Atomic commands fail, and in primary mode all commands."
-          description: "Start or reconnect the nodes that headcount doctor names. Check that the voters can write to their disks."
+          description: "Start or reconnect the nodes that headcount doctor names, or FORGET those that have stopped for good. Check that the voters can write to their disks."
       - alert: HeadcountNoPrimary
         expr: headcount_condition{condition="no_primary"} == 1
         for: 30s

@@ -37,8 +37,7 @@ x-settings: &settings
   HEADCOUNT_RESP_ACL_FILE: /etc/headcount/users.acl
   # All nodes act as one Redis. In local mode, a client could miss a write at another node.
   HEADCOUNT_RESP_MODE: primary
-  # A crash or a partition loses no acknowledged write. The first start needs all three nodes, then any two.
-  HEADCOUNT_HOME_REQUIRES: majority
+  # With fixed voters, every acknowledged write is on two disks. The first start needs all three nodes, then any two.
   HEADCOUNT_VOTERS: a,b,c
   # With it, /ready fails on a node that loses the majority.
   HEADCOUNT_CLUSTER_SIZE: "3"

@@ -110,8 +110,7 @@ spec:
             - { name: HEADCOUNT_RESP_ACL_FILE, value: /etc/headcount/users.acl }
             # All nodes act as one Redis. In local mode, a client could miss a write at another node.
             - { name: HEADCOUNT_RESP_MODE, value: primary }
-            # A crash or a partition loses no acknowledged write. The first start needs all three nodes, then any two.
-            - { name: HEADCOUNT_HOME_REQUIRES, value: majority }
+            # With fixed voters, every acknowledged write is on two disks. The first start needs all three nodes, then any two.
             - { name: HEADCOUNT_VOTERS, value: "headcount-0,headcount-1,headcount-2" }
             # With it, a pod that loses the majority fails its readiness probe, so clients go to the others.
             - { name: HEADCOUNT_CLUSTER_SIZE, value: "3" }
@@ -204,7 +203,6 @@ spec:
                   valueFrom: { configMapKeyRef: { name: headcount, key: cluster, optional: true } }
                 - { name: HEADCOUNT_SEEDS, value: "headcount:7946" }
                 - { name: HEADCOUNT_KEYS_FILE, value: /etc/headcount/keys }
-                - { name: HEADCOUNT_HOME_REQUIRES, value: majority }
                 - { name: HEADCOUNT_VOTERS, value: "headcount-0,headcount-1,headcount-2" }
               resources:
                 requests: { cpu: 250m, memory: 2Gi }

@@ -173,15 +173,15 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets which nodes must agree before a key's home node executes atomic commands. Must be the
-    /// same on all nodes.
+    /// Sets whether a side of a partition that has no majority waits, which is the default, or
+    /// continues by itself after 30 seconds. Must be the same on all nodes.
     pub fn home_requires(mut self, requires: HomeRequires) -> Self {
         self.config.home_requires = requires;
         self
     }
 
-    /// Sets the voters. If [`home_requires`](Self::home_requires) is `Majority`, more than half of
-    /// these nodes must agree, regardless of which other nodes join or leave.
+    /// Fixes the voters, which otherwise follow the cluster. Atomic commands then need more than half
+    /// of these nodes, regardless of which others join or leave.
     pub fn voters(mut self, voters: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.config.voters = voters.into_iter().map(Into::into).collect();
         self

@@ -574,12 +574,12 @@ impl Node {
         others.into_iter().map(details).collect()
     }
 
-    /// Returns the Raft leader. `None` if this node cannot reach one, or `home_requires` is `any`.
+    /// Returns the leader, which executes the atomic commands. `None` if this node cannot reach one.
     pub fn leader(&self) -> Option<NodeId> {
         self.voters()?.leader
     }
 
-    /// The Raft leader and voters. `None` unless a majority is required.
+    /// The leader and the voters.
     pub(crate) fn voters(&self) -> Option<headcount_presence::internal::Voters> {
         self.shared.read(|state, _| state.voters())
     }

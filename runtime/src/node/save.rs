@@ -39,7 +39,7 @@ impl Node {
                 .map_err(|reason| not_saved(0, reason));
         }
         // Each node replies once it has applied the writes in this node's version vector and synced
-        // its file. The vector also covers writes that home nodes made on the caller's behalf.
+        // its file. The vector also covers writes that the leader made on the caller's behalf.
         let requests = self.requests().timeout(within);
         let found = requests.nodes(SAVE_REQUEST).len();
         if found < nodes {

@@ -108,7 +108,7 @@ impl NodeBuilder {
         let mut world = World::real();
         if config.resp.is_enabled() {
             // The whole node uses this clock. Mixed with a coarser one, time would appear to go
-            // backwards, which ends a home node's lease.
+            // backwards.
             world.clock = Arc::new(ExactClock);
         }
         let external = ExternalServices::new(config, &joining.cluster);

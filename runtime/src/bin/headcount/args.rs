@@ -179,11 +179,12 @@ pub(crate) struct ClusterFlags {
     /// [default: 10s]
     #[arg(long, value_name = "TIME")]
     pub(crate) join_timeout: Option<String>,
-    /// Whether atomic commands (pops, locks and atomic counters) require a majority of the nodes to
-    /// be up; must be the same on all nodes [default: any]
+    /// Whether atomic commands (pops, locks and atomic counters) wait for a majority, or with `any`
+    /// continue on every side of a partition after 30 s; must be the same on all nodes [default: majority]
     #[arg(long, value_name = "any|majority")]
     pub(crate) home_requires: Option<String>,
-    /// Comma-separated names of the nodes that count towards a majority [default: up to five]
+    /// Comma-separated names of the nodes that count towards a majority [default: up to five,
+    /// which the cluster chooses]
     #[arg(long, value_name = "NAMES")]
     pub(crate) voters: Option<String>,
 }

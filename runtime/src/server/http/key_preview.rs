@@ -1,4 +1,4 @@
-//! A preview of a data key's contents, owners and home node, for the dashboard's search.
+//! A preview of a data key's contents and owners, for the dashboard's search.
 
 use headcount_presence::{InspectLimits, KeyInfo, KeyItem};
 use serde::Serialize;
@@ -15,7 +15,7 @@ pub(super) const PREVIEW_LIMITS: InspectLimits = InspectLimits {
 #[derive(Debug, Serialize)]
 pub(super) struct KeyPreview {
     kind: String,
-    /// The key's home node, which executes atomic commands such as `ATOMIC INCR`.
+    /// The leader, which executes atomic commands such as `ATOMIC INCR`.
     home: Option<String>,
     expires_in_seconds: Option<f64>,
     count: usize,

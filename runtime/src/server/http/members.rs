@@ -18,7 +18,7 @@ pub(super) struct MemberSummary {
     clock_ahead_seconds: Option<f64>,
     state_for_seconds: Option<u64>,
     version: Option<String>,
-    /// `leader`, `voter` or `not-voting`, if a majority is required.
+    /// `leader`, `voter` or `not-voting`, unless the node is not meant to vote.
     role: Option<&'static str>,
 }
 

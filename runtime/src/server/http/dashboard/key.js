@@ -2,15 +2,14 @@
 import { element, number, row, time } from "./render.js";
 
 /** Equal for identical copies. Truncated items are ignored, because each node returns a different subset. */
-function fingerprint({ kind, home, count, items }) {
+function fingerprint({ kind, count, items }) {
   const serialized = items.map((item) => JSON.stringify(item));
-  return JSON.stringify([kind, home, count, count > items.length ? [] : kind === "list" ? serialized : serialized.sort()]);
+  return JSON.stringify([kind, count, count > items.length ? [] : kind === "list" ? serialized : serialized.sort()]);
 }
 
 function heading(nodes, copy) {
   const names = nodes.map(([name, { expires_in_seconds: ttl }]) => (ttl === null ? name : `${name} (expires in ${time(ttl)})`));
-  const home = copy.home ? ` Its home node is ${copy.home}.` : "";
-  return element("h3", `${names.join(", ")}: a ${copy.kind} of ${number(copy.count)}.${home}`);
+  return element("h3", `${names.join(", ")}: a ${copy.kind} of ${number(copy.count)}.`);
 }
 
 function table({ items }) {
