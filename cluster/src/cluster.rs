@@ -207,6 +207,11 @@ impl Cluster {
         self.hub.read(|core| core.links().cloned().collect())
     }
 
+    /// How many [idle connections](crate::link::idle) are open.
+    pub fn idle_connections(&self) -> usize {
+        self.hub.read(Core::idle_connections)
+    }
+
     /// Starts accepting clients and returns a channel of new ones. Dropping the receiver stops
     /// accepting them.
     pub fn clients(&self) -> mpsc::UnboundedReceiver<Client> {

@@ -2,7 +2,7 @@
 //!
 //! Events are ordered per peer. `MemberUp` precedes the member's first `LinkUp`. Frames arrive
 //! between a `LinkUp` and its `LinkDown`, in sending order within each traffic class. No event for
-//! an origin follows its `MemberGone`.
+//! an origin follows its `MemberGone`, except `MemberExited`.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +23,9 @@ pub enum ClusterEvent {
     /// closed, or a newer one has appeared. `MemberDown` or `MemberGone` follows. A partition can
     /// produce the same evidence.
     MemberCrashed(Origin),
-    /// This incarnation has certainly ended, and was responsive until then. Unlike `MemberCrashed`, no
-    /// partition, firewall or proxy can produce this. It precedes the member's `MemberGone`.
+    /// This incarnation's process has certainly ended. Unlike `MemberCrashed`, no partition, firewall
+    /// or proxy can produce this. A member that is Up becomes Down in the same step. If the evidence
+    /// arrives late, this follows the member's `MemberDown` or `MemberGone`.
     MemberExited(Origin),
     /// A member has crashed, has not responded for the detection time, or has no working link with
     /// this side of the cluster. It may still get links, which show whether it has recovered.

@@ -3,6 +3,7 @@
 // Clippy exempts test functions, but not their helpers.
 #![allow(clippy::unwrap_used)]
 
+mod exits;
 mod node;
 
 use std::collections::BTreeMap;

@@ -15,7 +15,7 @@ impl Core {
     /// Answers a hello. If a link request is accepted, the shell calls
     /// [`handle_accepted`](Self::handle_accepted) after sending the answer.
     pub fn handle_hello(&mut self, hello: &Hello, version: u16) -> HelloReply {
-        self.crash_detection.cancel(hello.member.origin());
+        self.record_sign_of_life(hello.member.origin());
         let me = self.me.clone();
         // This comes before the checks of names, which another cluster may use too.
         if is_seed_probe(hello) && check_configuration(&self.config, hello).is_ok() {
@@ -108,7 +108,7 @@ impl Core {
         let dialer = &hello.member;
         let known = DialerInfo {
             highest: self.membership.highest(&dialer.node),
-            is_gone: self.membership.is_gone(dialer.origin()),
+            is_gone: self.membership.is_gone(dialer.origin()) || self.membership.has_exited(dialer),
             live_duplicate: self.live_duplicate(dialer).cloned(),
             has_capacity: self.membership.member(&dialer.node).is_some()
                 || self.stats.known_incarnations < MAX_INCARNATIONS,

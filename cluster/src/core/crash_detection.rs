@@ -1,4 +1,4 @@
-//! Crash detection: collects the evidence that a member's process has exited.
+//! Crash detection: marks a member Down early if its process has probably ended.
 //!
 //! When a link ends, this node *checks* the member, much as SWIM does with direct and indirect
 //! probes. The member is *unreachable* from a node once its port has refused a connection and it
@@ -12,6 +12,7 @@
 //!
 //! A firewall that rejects all traffic produces the same evidence as a crash. A crashed member is
 //! therefore Down, not Gone, and nothing that must hold during a partition may rely on it.
+//! Only [`exits`](super::exits) finds evidence that is certain.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -112,7 +113,7 @@ impl CrashDetection {
         self.round_trips.remove(&origin).is_some()
     }
 
-    fn required_probes(&self, origin: Origin) -> u32 {
+    pub(super) fn required_probes(&self, origin: Origin) -> u32 {
         let round_trip = self.round_trips.get(&origin).unwrap_or(&ASSUMED_ROUND_TRIP);
         UNANSWERED_PROBES.saturating_add((*round_trip * 2).div_duration_f64(PROBE_INTERVAL) as u32)
     }
@@ -125,7 +126,7 @@ impl Core {
             return;
         }
         self.introductions.introduce(probe.from);
-        self.crash_detection.cancel(probe.from);
+        self.record_sign_of_life(probe.from);
         if !probe.is_reply {
             let reply = Probe {
                 from: probe.to,
@@ -183,8 +184,8 @@ impl Core {
     /// Handles a new link, whose peer is alive and may be able to confirm other checks.
     pub(super) fn update_checks_for_link(&mut self, link: &Link) {
         let origin = link.peer().origin();
+        self.record_sign_of_life(origin);
         let detection = &mut self.crash_detection;
-        detection.cancel(origin);
         detection
             .requests
             .retain(|_, request| !request.link.is_closed());
@@ -236,6 +237,7 @@ impl Core {
 
     /// Handles the outcome of a check's connection attempt.
     pub(super) fn handle_check_dial(&mut self, origin: Origin, number: u64, result: &DialResult) {
+        self.check_local_port(origin, result);
         let probes = self.crash_detection.required_probes(origin);
         let check = self.crash_detection.checks.get_mut(&origin);
         let Some(check) = check.filter(|check| check.number == number) else {
@@ -257,7 +259,7 @@ impl Core {
         self.schedule_checks();
     }
 
-    fn schedule_checks(&mut self) {
+    pub(super) fn schedule_checks(&mut self) {
         if !std::mem::replace(&mut self.crash_detection.is_timer_set, true) {
             self.set_timer(PROBE_INTERVAL, Timer::CrashChecks);
         }
@@ -266,9 +268,10 @@ impl Core {
     /// Advances every check by one probe interval.
     pub(super) fn advance_checks(&mut self) {
         self.crash_detection.is_timer_set = false;
+        self.advance_exit_checks();
         let mut checks = std::mem::take(&mut self.crash_detection.checks);
         checks.retain(|_, check| self.now < check.deadline && self.phase == Phase::Running);
-        for (origin, check) in &mut checks {
+        for check in checks.values_mut() {
             check.stage = match check.stage {
                 Stage::Dialing => continue,
                 Stage::AwaitingRedial => {
@@ -278,18 +281,23 @@ impl Core {
                 Stage::Probing(remaining @ 2..) => Stage::Probing(remaining - 1),
                 Stage::Probing(_) | Stage::Unreachable => Stage::Unreachable,
             };
-            let probe = Probe {
-                from: self.me.origin(),
-                to: *origin,
-                is_reply: false,
-            };
-            self.outputs
-                .push_back(Output::SendProbe(check.member.addr, probe));
-            self.schedule_checks();
+            self.probe_member(&check.member);
         }
         self.crash_detection.checks = checks;
         self.answer_check_requests();
         self.report_crashes();
+    }
+
+    /// Sends a probe, and schedules the next step of the checks.
+    pub(super) fn probe_member(&mut self, member: &Member) {
+        let probe = Probe {
+            from: self.me.origin(),
+            to: member.origin(),
+            is_reply: false,
+        };
+        self.outputs
+            .push_back(Output::SendProbe(member.addr, probe));
+        self.schedule_checks();
     }
 
     /// Answers the requests about members that have turned out to be unreachable, Down or Gone.
@@ -330,8 +338,13 @@ impl Core {
     fn crashed_members(&self) -> Vec<Member> {
         let checks = &self.crash_detection.checks;
         let unreachable = |member: &Member| {
+            // The layer above must learn of an exit before the member is Down.
+            let is_decided = !self.exits.is_checking(member.origin());
             checks.get(&member.origin()).filter(|check| {
-                check.is_own && check.stage == Stage::Unreachable && self.now < check.deadline
+                is_decided
+                    && check.is_own
+                    && check.stage == Stage::Unreachable
+                    && self.now < check.deadline
             })
         };
         let suspects: Vec<&Check> = self.up_members().filter_map(unreachable).collect();

@@ -4,8 +4,8 @@
 //! Gone. If that produces no link, because the dialing node does not know the other node or cannot
 //! reach it, the node with the larger name dials too. Neither dials while a link exists. A *dial*
 //! is one connection attempt with its handshake. Its purpose is to probe a seed, to establish a
-//! link, to check whether a member has crashed, or to tell a process that its incarnation has been
-//! declared Gone.
+//! link or its idle connection, to check whether a member has crashed, or to tell a process that its
+//! incarnation has been declared Gone.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -102,6 +102,8 @@ pub(super) enum DialPurpose {
     Probe(usize),
     /// To link with a member.
     Link(NodeId),
+    /// To open an idle connection, which the core learns of from the greeting on it.
+    Idle,
     /// To notify an incarnation that it is Gone.
     Notice(Origin),
     /// To test an incarnation's port, for the crash check with this number.
@@ -133,17 +135,18 @@ enum DialState {
 }
 
 impl Core {
-    /// Starts a dial to a node.
+    /// Starts a dial to a node, and returns its number.
     pub(super) fn start_dial(
         &mut self,
         to: SocketAddr,
         purpose: DialPurpose,
         expected: Option<NodeId>,
         notice: Option<GoneNotice>,
-    ) {
+    ) -> u64 {
         let intent = match purpose {
             DialPurpose::Probe(_) | DialPurpose::CrashCheck(..) => Intent::Join,
             DialPurpose::Link(_) => Intent::Link,
+            DialPurpose::Idle => Intent::Idle,
             DialPurpose::Notice(_) => Intent::GoneNotice,
         };
         let (cluster, shared_settings) = (self.config.cluster.clone(), self.config.alike.clone());
@@ -172,6 +175,7 @@ impl Core {
             to,
             hello: Box::new(hello),
         });
+        number
     }
 
     /// Handles the outcome of a dial. Returns the link that the connection now serves, or `None` if
@@ -219,6 +223,7 @@ impl Core {
                 None
             }
             DialPurpose::Link(node) => self.handle_link_dial(number, &node, &identity, result),
+            DialPurpose::Idle => None,
         }
     }
 
@@ -230,13 +235,10 @@ impl Core {
         identity: &Member,
         result: DialResult,
     ) -> Option<Link> {
-        if self
-            .dialers
-            .get(node)
-            .is_none_or(|dialer| dialer.state != DialState::Connecting(number))
-        {
-            return None;
-        }
+        let dialer = self.dialers.get(node);
+        let dialer = dialer.filter(|dialer| dialer.state == DialState::Connecting(number))?;
+        let (origin, was_failing) = (dialer.member.origin(), dialer.failing_since.is_some());
+        self.check_local_port(origin, &result);
         let failed = match result {
             DialResult::Accepted { member: peer, .. }
                 if self.me.node > *node && self.has_link_with(&peer) =>
@@ -264,6 +266,9 @@ impl Core {
                         Some(link) => dialer.state = DialState::Linked(link.number()),
                         None => self.schedule_redial(node),
                     }
+                }
+                if link.is_some() && (was_failing || peer.origin() != origin) {
+                    self.dial_idle_connection(&peer);
                 }
                 return link;
             }
@@ -483,14 +488,20 @@ impl Core {
             return;
         }
         dialer.attempted_at = self.now;
-        dialer.state = DialState::Connecting(self.last_dial + 1);
-        let to = dialer.member.addr;
-        self.start_dial(
-            to,
+        // A member that keeps failing gets its idle connection only after its link.
+        let (member, is_failing) = (dialer.member.clone(), dialer.failing_since.is_some());
+        if !is_failing {
+            self.dial_idle_connection(&member);
+        }
+        let number = self.start_dial(
+            member.addr,
             DialPurpose::Link(node.clone()),
             Some(node.clone()),
             None,
         );
+        if let Some(dialer) = self.dialers.get_mut(node) {
+            dialer.state = DialState::Connecting(number);
+        }
     }
 
     fn schedule_redial(&mut self, node: &NodeId) {

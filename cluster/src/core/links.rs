@@ -210,6 +210,7 @@ impl Core {
             {
                 self.log.record_early_silence(self.now, link.peer());
             }
+            self.record_lost_link(link);
             self.drop_link(&link.peer().node, reason);
             self.check_lost_peer(link);
         }

@@ -21,7 +21,8 @@
 //! - `dialing`: outbound connections, and which node of a pair dials; `accepting`: inbound
 //!   handshakes
 //! - `links`: link registration, heartbeats and closing
-//! - `crash_detection`: the evidence that a member's process has exited
+//! - `crash_detection`: finding quickly that no node reaches a member; `exits`: the evidence that its
+//!   process has ended
 //! - `clock_sync`: cluster time
 //! - [`tcp_fallback`]: TCP fallback for gossip
 //! - `reachability`: broken links, and the nodes that are excluded because of them
@@ -35,6 +36,7 @@ mod accepting;
 mod clock_sync;
 mod crash_detection;
 mod dialing;
+mod exits;
 mod fence;
 #[cfg(test)]
 mod fixtures;
@@ -72,6 +74,7 @@ use self::clock_sync::ClockSync;
 use self::crash_detection::CrashDetection;
 pub use self::dialing::DialResult;
 use self::dialing::{Dialer, PendingDial};
+use self::exits::Exits;
 use self::founding::Founding;
 use self::identity::Identity;
 pub use self::identity::OtherCluster;
@@ -138,6 +141,8 @@ pub enum Output {
     Send(Link),
     /// A link was stopped: close its connection.
     Close(Link),
+    /// Announce the close of the idle connection with this number, and close it.
+    CloseIdle(u64),
     /// Emit an event to the layer above.
     Emit(ClusterEvent),
     /// Joining has finished: either the node is running or it must not start.
@@ -170,7 +175,7 @@ enum Timer {
     Reincarnate,
     /// Check whether the graceful leave has finished.
     Leave,
-    /// Probe the members that may have crashed.
+    /// Probe the members that may have crashed or exited.
     CrashChecks,
     /// End the time for which a node without seeds listens for a running cluster.
     EndListening,
@@ -192,6 +197,7 @@ pub struct Core {
     /// alive.
     lost_links: BTreeSet<Origin>,
     crash_detection: CrashDetection,
+    exits: Exits,
     reachability: Reachability,
     isolation: Isolation,
     stalls: Stalls,
@@ -243,6 +249,7 @@ impl Core {
             links: BTreeMap::new(),
             lost_links: BTreeSet::new(),
             crash_detection: CrashDetection::default(),
+            exits: Exits::default(),
             reachability: Reachability::default(),
             isolation: Isolation::default(),
             stalls: Stalls::new(&config),
@@ -360,6 +367,7 @@ impl Core {
         self.membership.handle_tick(self.now);
         self.process_membership_events();
         self.sync_dialers();
+        self.redial_idle_connections();
         self.update_reachability();
         self.detect_mismatched_nodes();
         self.review_contacts();
@@ -452,11 +460,12 @@ impl Core {
                     self.handle_member_down(member, advice);
                 }
                 MembershipEvent::Crashed(member) => {
-                    self.founding.record_crash(&member);
-                    self.emit(ClusterEvent::MemberCrashed(member.origin()));
                     let advice = "Its port refuses connections, so its process has probably \
                                   exited: restart it, or else check the firewalls";
-                    self.handle_member_down(member, advice);
+                    self.handle_member_crashed(member, advice);
+                }
+                MembershipEvent::Exited(member) => {
+                    self.handle_member_crashed(member, "Its process has exited: restart it");
                 }
                 MembershipEvent::Gone(member, reason) => self.handle_member_gone(member, reason),
                 MembershipEvent::Suspended(member) => {
@@ -464,6 +473,7 @@ impl Core {
                     self.emit(ClusterEvent::MemberSuspended(member));
                 }
                 MembershipEvent::Fenced(member, reason) => {
+                    self.forget_unwatchable_peers();
                     self.emit(ClusterEvent::MemberFenced(member.origin(), reason));
                 }
                 MembershipEvent::Returning(_) => {
@@ -479,6 +489,12 @@ impl Core {
             self.sync_dialers();
             self.answer_check_requests();
         }
+    }
+
+    fn handle_member_crashed(&mut self, member: Member, advice: &str) {
+        self.founding.record_crash(&member);
+        self.emit(ClusterEvent::MemberCrashed(member.origin()));
+        self.handle_member_down(member, advice);
     }
 
     fn handle_member_down(&mut self, member: Member, advice: &str) {
@@ -498,6 +514,7 @@ impl Core {
     }
 
     fn remove_member(&mut self, member: &Member, reason: GoneReason) {
+        self.end_exit_detection(member, reason);
         let description = self.log.member_gone(member, reason);
         self.log.forget(&member.node);
         self.lost_links.remove(&member.origin());

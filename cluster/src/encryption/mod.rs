@@ -27,7 +27,7 @@ pub use self::handshake::{ENCRYPTED_VERSIONS, is_encrypted, key_mismatch};
 use self::stream::EncryptedStream;
 pub use self::stream::LENGTH_BYTES;
 use crate::keyring::{ClusterKey, KeyMode, Keyring};
-use crate::network::{Datagrams, Listener, Network, Stream};
+use crate::network::{AddressedStream, Datagrams, Listener, Network, Stream};
 
 /// A network that authenticates and encrypts traffic with the cluster key.
 #[derive(Clone)]
@@ -84,16 +84,18 @@ impl Network for EncryptedNetwork {
     }
 
     fn connect(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
+        async move { Ok(self.connect_addressed(addr).await?.0) }.boxed()
+    }
+
+    fn connect_addressed(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<AddressedStream>> {
         async move {
-            let stream = self.inner.connect(addr).await?;
+            let (stream, local) = self.inner.connect_addressed(addr).await?;
             if self.crypto.keyring.mode() == KeyMode::Accept {
-                return Ok(stream);
+                return Ok((stream, local));
             }
             // The Noise handshake runs on first use, within the caller's handshake timeout.
-            Ok(Box::new(EncryptedStream::new(handshake::dial(
-                stream,
-                self.crypto.clone(),
-            ))) as Box<dyn Stream>)
+            let stream = EncryptedStream::new(handshake::dial(stream, self.crypto.clone()));
+            Ok((Box::new(stream) as Box<dyn Stream>, local))
         }
         .boxed()
     }
@@ -115,10 +117,18 @@ impl Listener for EncryptedListener {
 
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
         async move {
-            let (stream, from) = self.inner.accept().await?;
+            let ((stream, _), from) = self.accept_addressed().await?;
+            Ok((stream, from))
+        }
+        .boxed()
+    }
+
+    fn accept_addressed(&self) -> BoxFuture<'_, io::Result<(AddressedStream, SocketAddr)>> {
+        async move {
+            let ((stream, local), from) = self.inner.accept_addressed().await?;
             // The first read waits for the handshake, within the caller's timeout.
             let stream = EncryptedStream::new(handshake::accept(stream, self.crypto.clone()));
-            Ok((Box::new(stream) as Box<dyn Stream>, from))
+            Ok(((Box::new(stream) as Box<dyn Stream>, local), from))
         }
         .boxed()
     }

@@ -30,7 +30,7 @@ pub const PROTOCOL_MIN: u16 = 13;
 pub const PROTOCOL_MAX: u16 = 13;
 
 /// What every handshake message begins with.
-const MAGIC: [u8; 8] = *b"\x89hdcnt\r\n";
+pub const MAGIC: [u8; 8] = *b"\x89hdcnt\r\n";
 
 /// Bytes before the body: magic, lowest and highest version, length of the body.
 pub const PREFIX_BYTES: usize = MAGIC.len() + 6;
@@ -67,6 +67,8 @@ pub enum Intent {
     Link,
     /// Only notifies the acceptor that the dialer no longer accepts its incarnation.
     GoneNotice,
+    /// Opens an [idle connection](super::idle).
+    Idle,
 }
 
 /// The dialer's handshake message. Its first three fields are the same in every version, for

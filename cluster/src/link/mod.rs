@@ -4,13 +4,14 @@
 //! cheap to clone and confined to one thread. Order is preserved within each traffic class
 //! (control, stream or bulk). Invariant: a stopped link accepts and delivers nothing, so a stale
 //! handle cannot send to the wrong incarnation. The decision logic is pure: [`frame`],
-//! [`handshake`], [`client_handshake`], [`outbox`]. Other threads write to an idle link through its
-//! [`DirectWriter`].
+//! [`handshake`], [`client_handshake`], [`idle`], [`outbox`]. Other threads write to an idle link
+//! through its [`DirectWriter`].
 
 pub mod client_handshake;
 pub mod direct_write;
 pub mod frame;
 pub mod handshake;
+pub mod idle;
 pub mod outbox;
 
 use std::cell::{Cell, RefCell};

@@ -150,7 +150,7 @@ impl ClientDialer {
                         versions.min, versions.max, VERSIONS.max
                     );
                 }
-                Ok((stream, _, body)) => match decode_reply(&body) {
+                Ok(((stream, _), _, body)) => match decode_reply(&body) {
                     Ok(ClientHelloReply::Accepted {
                         node,
                         max_frame_bytes,

@@ -9,12 +9,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::hub::Hub;
-use super::{Network, Stream, session};
+use super::{AddressedStream, Network, Stream, idle, session};
 use crate::core::DialResult;
 use crate::link::handshake::{
-    HandshakeError, Hello, HelloReply, PREFIX_BYTES, Refusal, Versions, decode_prefix,
+    HandshakeError, Hello, HelloReply, Intent, PREFIX_BYTES, Refusal, Versions, decode_prefix,
     decode_reply, encode,
 };
+use crate::link::idle::Direction;
+use crate::primitives::addr::canonical;
 
 /// The reason why a dial produced no valid handshake answer.
 #[derive(Debug, thiserror::Error)]
@@ -52,16 +54,27 @@ impl DialError {
     }
 }
 
-/// Dials a peer, reports the result to the core, and runs the link if one was established.
+/// Dials a peer, reports the result to the core, and runs the link or idle connection if one was
+/// established.
 pub(crate) async fn dial(hub: Rc<Hub>, number: u64, to: SocketAddr, hello: Box<Hello>) {
     hub.events.drained().await;
     let (stream, result) = match handshake(&hub, to, &hello).await {
         Ok((stream, reply)) => (Some(stream), reply.into()),
         Err(error) => (None, error.into_result()),
     };
+    let idle_peer = match (&result, hello.intent) {
+        (DialResult::Accepted { member, .. }, Intent::Idle) => Some(member.clone()),
+        _ => None,
+    };
     let link = hub.drive(|core, now| core.handle_dial_result(now, number, result));
-    if let (Some(stream), Some(link)) = (stream, link) {
+    let Some((stream, local)) = stream else {
+        return;
+    };
+    if let Some(link) = link {
         session::run(&hub, stream, &link).await;
+    } else if let Some(peer) = idle_peer {
+        let addrs = (local, canonical(to));
+        idle::run(&hub, stream, &peer, Direction::Outbound, addrs).await;
     }
 }
 
@@ -69,7 +82,7 @@ async fn handshake(
     hub: &Hub,
     to: SocketAddr,
     hello: &Hello,
-) -> Result<(Box<dyn Stream>, HelloReply), DialError> {
+) -> Result<(AddressedStream, HelloReply), DialError> {
     let (stream, versions, body) = connect_and_exchange(
         &*hub.world.network,
         to,
@@ -94,17 +107,18 @@ pub(super) async fn connect_and_exchange(
     addr: SocketAddr,
     limit: Duration,
     hello: &[u8],
-) -> Result<(Box<dyn Stream>, Versions, Vec<u8>), DialError> {
-    let connecting = timeout(limit, network.connect(addr)).await;
-    let mut stream = connecting
+) -> Result<(AddressedStream, Versions, Vec<u8>), DialError> {
+    let connecting = timeout(limit, network.connect_addressed(addr)).await;
+    let (mut stream, local) = connecting
         .map_err(|_| DialError::ConnectTimeout(limit))?
         .map_err(DialError::Connect)?;
     let exchanged = timeout(limit, exchange(&mut stream, hello)).await;
     let (versions, body) = exchanged.map_err(|_| DialError::HandshakeTimeout(limit))??;
-    Ok((stream, versions, body))
+    Ok(((stream, local), versions, body))
 }
 
-async fn exchange(
+/// Sends a handshake message, and reads the other end's.
+pub(super) async fn exchange(
     stream: &mut Box<dyn Stream>,
     hello: &[u8],
 ) -> Result<(Versions, Vec<u8>), DialError> {

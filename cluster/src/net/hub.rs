@@ -21,6 +21,7 @@ use super::World;
 use super::client_admission::Admission;
 use super::dialer;
 use super::event_queue::EventSender;
+use super::idle::IdleConnections;
 use super::listener::PendingHandshakes;
 use super::resolver::{self, LateAnswers};
 use crate::config::ClusterConfig;
@@ -47,6 +48,7 @@ pub(crate) struct Hub {
     pub(crate) datagram_counters: Arc<DatagramCounters>,
     pub(crate) gossip_senders: GossipSenders,
     pub(crate) pending: PendingHandshakes,
+    pub(super) idle: IdleConnections,
     pub(crate) admission: Admission,
     pub(crate) late_answers: LateAnswers,
     started_at: Instant,
@@ -82,6 +84,7 @@ impl Hub {
             datagram_counters: Arc::default(),
             gossip_senders,
             pending: PendingHandshakes::default(),
+            idle: IdleConnections::default(),
             admission: Admission::new(),
             late_answers: LateAnswers::default(),
             started_at: Instant::now(),
@@ -159,6 +162,7 @@ impl Hub {
             Output::Send(link) => link.wake_sender(),
             // The link's session already waits for the stop signal.
             Output::Close(_) => {}
+            Output::CloseIdle(number) => self.idle.close(number),
             Output::Emit(event) => self.events.emit(event),
             Output::Started(result) => self.started(result),
         }

@@ -19,13 +19,14 @@ use tracing::{debug, info, warn};
 
 use super::client_admission::{Client, ClientSlot};
 use super::hub::Hub;
-use super::{Listener, Stream, session};
+use super::{AddressedStream, Listener, Stream, idle, session};
 use crate::encryption::{is_encrypted, key_mismatch};
 use crate::link::client_handshake::{self, ClientHelloReply, decode_role};
 use crate::link::handshake::{
     Hello, HelloReply, Intent, PREFIX_BYTES, Refusal, Versions, decode_dialer, decode_hello,
     decode_prefix, encode, frame,
 };
+use crate::link::idle::Direction;
 use crate::primitives::limits::{
     CLIENT_FRAME_BYTES, MAX_PENDING_HANDSHAKES, MAX_PENDING_PER_ADDRESS,
 };
@@ -38,7 +39,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Accepts connections. Never returns.
 pub(crate) async fn run(hub: Rc<Hub>, listener: Box<dyn Listener>) {
     loop {
-        match listener.accept().await {
+        match listener.accept_addressed().await {
             Ok((stream, from)) => spawn_connection(&hub, stream, from),
             Err(error) => {
                 if hub.should_log_once(format!("accept: {error}")) {
@@ -51,7 +52,7 @@ pub(crate) async fn run(hub: Rc<Hub>, listener: Box<dyn Listener>) {
     }
 }
 
-fn spawn_connection(hub: &Rc<Hub>, stream: Box<dyn Stream>, from: SocketAddr) {
+fn spawn_connection(hub: &Rc<Hub>, stream: AddressedStream, from: SocketAddr) {
     let (number, evicted) = hub.pending.begin(from.ip());
     hub.spawn(serve_connection(
         Rc::clone(hub),
@@ -62,10 +63,10 @@ fn spawn_connection(hub: &Rc<Hub>, stream: Box<dyn Stream>, from: SocketAddr) {
     ));
 }
 
-/// Performs the handshake, then runs a node's link or passes a client to the layer above.
+/// Performs the handshake, then runs a node's link or idle connection, or passes a client to the layer above.
 async fn serve_connection(
     hub: Rc<Hub>,
-    mut stream: Box<dyn Stream>,
+    (mut stream, local): AddressedStream,
     from: SocketAddr,
     number: u64,
     evicted: oneshot::Receiver<()>,
@@ -91,6 +92,16 @@ async fn serve_connection(
         Ok(Ok(HandshakeOutcome::Node(identity, hello, version))) => match hello.intent {
             Intent::Join | Intent::GoneNotice => {
                 let _ = timeout(hub.config.connect_timeout, stream.shutdown()).await;
+            }
+            Intent::Idle => {
+                idle::run(
+                    &hub,
+                    stream,
+                    &hello.member,
+                    Direction::Inbound,
+                    (local, from),
+                )
+                .await;
             }
             Intent::Link => {
                 if let Some(link) = hub

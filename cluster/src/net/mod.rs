@@ -1,4 +1,4 @@
-//! Network tasks: the listener, the dialer, link sessions and clients.
+//! Network tasks: the listener, the dialer, link sessions, idle connections and clients.
 //!
 //! The cores make the decisions; the tasks only perform IO through a [`Network`] and supply the
 //! time.
@@ -9,6 +9,7 @@ pub(crate) mod client_dialer;
 pub(crate) mod dialer;
 pub(crate) mod event_queue;
 pub(crate) mod hub;
+mod idle;
 pub(crate) mod listener;
 mod resolver;
 pub(crate) mod session;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 pub use self::tokio::TokioNetwork;
 use crate::encryption::EncryptedNetwork;
 use crate::keyring::Keyring;
-pub use crate::network::{Datagrams, Listener, Network, Stream};
+pub use crate::network::{AddressedStream, Datagrams, Listener, Network, Stream};
 use crate::primitives::clock::{SystemClock, WallClock};
 
 /// A node's environment: the network, wall time and randomness.

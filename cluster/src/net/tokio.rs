@@ -8,18 +8,23 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket, lookup_host};
 use tokio::runtime::Handle;
 
-use super::{Datagrams, Listener, Network, Stream, bind};
+use super::{AddressedStream, Datagrams, Listener, Network, Stream, bind};
 use crate::primitives::addr::canonical;
 
 /// Room for the largest UDP datagram.
 const MIN_SEND_BUFFER_BYTES: usize = 1 << 16;
+
+/// How long a connection may be idle before the kernel sends a keepalive. Firewalls in clouds forget a
+/// connection after as little as four minutes, and would then drop the FIN of an idle connection.
+const KEEPALIVE_AFTER: Duration = Duration::from_mins(2);
 
 /// The operating system's network.
 #[derive(Debug, Clone, Copy, Default)]
@@ -40,11 +45,13 @@ impl Network for TokioNetwork {
     }
 
     fn connect(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
+        async move { Ok(self.connect_addressed(addr).await?.0) }.boxed()
+    }
+
+    fn connect_addressed(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<AddressedStream>> {
         async move {
             let addr = canonical(addr);
-            let stream = outgoing_socket(addr)?.connect(addr).await?;
-            stream.set_nodelay(true)?;
-            Ok(Box::new(Connection(stream)) as Box<dyn Stream>)
+            addressed(outgoing_socket(addr)?.connect(addr).await?)
         }
         .boxed()
     }
@@ -60,11 +67,21 @@ impl Network for TokioNetwork {
     }
 }
 
+fn addressed(stream: TcpStream) -> io::Result<AddressedStream> {
+    stream.set_nodelay(true)?;
+    let local = stream.local_addr().ok().map(canonical);
+    Ok((Box::new(Connection(stream)), local))
+}
+
 fn outgoing_socket(to: SocketAddr) -> io::Result<TcpSocket> {
     let socket = match to {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
+    if !to.ip().is_loopback() {
+        let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER);
+        SockRef::from(&socket).set_tcp_keepalive(&keepalive)?;
+    }
     // Without this option, a crash is still detected after `detection_time`.
     #[cfg(windows)]
     if let Err(error) = super::winsock::disable_syn_retransmissions(&socket) {
@@ -89,12 +106,16 @@ impl Listener for TcpListener {
 
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
         async move {
+            let ((stream, _), from) = self.accept_addressed().await?;
+            Ok((stream, from))
+        }
+        .boxed()
+    }
+
+    fn accept_addressed(&self) -> BoxFuture<'_, io::Result<(AddressedStream, SocketAddr)>> {
+        async move {
             let (stream, from) = Self::accept(self).await?;
-            stream.set_nodelay(true)?;
-            Ok((
-                Box::new(Connection(stream)) as Box<dyn Stream>,
-                canonical(from),
-            ))
+            Ok((addressed(stream)?, canonical(from)))
         }
         .boxed()
     }

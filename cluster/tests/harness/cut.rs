@@ -8,20 +8,28 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
-use headcount_cluster::net::{Datagrams, Listener, Network, Stream, TokioNetwork};
+use headcount_cluster::net::{AddressedStream, Datagrams, Listener, Network, Stream, TokioNetwork};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Cuts and heals the network. Clones share their state.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct Switch {
     is_cut: Arc<AtomicBool>,
     cuts: Arc<AtomicU64>,
+    /// Silenced connections stay open, because their FIN would be lost too.
+    silenced: Arc<Mutex<Vec<Box<dyn Stream>>>>,
+}
+
+impl std::fmt::Debug for Switch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Switch").field(&self.is_cut).finish()
+    }
 }
 
 impl Switch {
@@ -87,11 +95,16 @@ impl Network for CutNetwork {
     }
 
     fn connect(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
+        async move { Ok(self.connect_addressed(addr).await?.0) }.boxed()
+    }
+
+    fn connect_addressed(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<AddressedStream>> {
         async move {
             if self.0.is_cut() || !addr.ip().is_loopback() {
                 return Err(io::ErrorKind::HostUnreachable.into());
             }
-            Ok(CutStream::boxed(TokioNetwork.connect(addr).await?, &self.0))
+            let (stream, local) = TokioNetwork.connect_addressed(addr).await?;
+            Ok((CutStream::boxed(stream, &self.0), local))
         }
         .boxed()
     }
@@ -132,10 +145,18 @@ impl Listener for CutListener {
 
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
         async move {
+            let ((stream, _), from) = self.accept_addressed().await?;
+            Ok((stream, from))
+        }
+        .boxed()
+    }
+
+    fn accept_addressed(&self) -> BoxFuture<'_, io::Result<(AddressedStream, SocketAddr)>> {
+        async move {
             loop {
-                let (stream, from) = self.0.accept().await?;
+                let ((stream, local), from) = self.0.accept_addressed().await?;
                 if !self.1.is_cut() {
-                    return Ok((CutStream::boxed(stream, &self.1), from));
+                    return Ok(((CutStream::boxed(stream, &self.1), local), from));
                 }
             }
         }
@@ -198,6 +219,16 @@ impl CutStream {
     }
 }
 
+impl Drop for CutStream {
+    fn drop(&mut self) {
+        if self.is_dead() {
+            let inner = std::mem::replace(&mut self.inner, Box::new(tokio::io::empty()));
+            let silenced = self.switch.silenced.lock();
+            silenced.unwrap_or_else(PoisonError::into_inner).push(inner);
+        }
+    }
+}
+
 impl AsyncRead for CutStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -228,6 +259,9 @@ impl AsyncWrite for CutStream {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.is_dead() {
+            return Poll::Ready(Ok(()));
+        }
         Pin::new(&mut self.inner).poll_shutdown(cx)
     }
 }

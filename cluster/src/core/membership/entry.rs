@@ -16,6 +16,8 @@ pub(super) struct MemberEntry {
     pub(super) down_since: Option<Duration>,
     /// Set while it is Down because of a crash.
     pub(super) crash: Option<Crash>,
+    /// Whether its process has certainly ended, so that it never comes Up again.
+    pub(super) has_exited: bool,
     /// Whether it stays Down despite signs of life.
     pub(super) is_isolated: bool,
     /// Its last sign of life while it was Down, which restarts the grace period.
@@ -45,6 +47,7 @@ impl MemberEntry {
             up_since: now,
             down_since: None,
             crash: None,
+            has_exited: false,
             is_isolated: false,
             alive_at: Duration::ZERO,
             broken_links: None,
@@ -72,7 +75,7 @@ impl MemberEntry {
     }
 
     pub(super) fn record_crash(&mut self, now: Duration, detection_time: Duration) {
-        self.down_since = Some(now);
+        self.down_since.get_or_insert(now);
         self.crash = Some(Crash {
             ignore_heartbeats_until: now + detection_time,
             last_heartbeat: None,

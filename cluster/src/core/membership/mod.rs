@@ -73,8 +73,10 @@ pub enum MembershipEvent {
     Up(Member),
     /// The member has stopped responding.
     Down(Member),
-    /// The member is Down, because there is evidence that its process has exited.
+    /// The member is Down, because no node can reach it and its port is closed.
     Crashed(Member),
+    /// The member is Down, because its process has certainly ended.
+    Exited(Member),
     /// The member is Down, because no data can be exchanged with it.
     Isolated(Member),
     /// Will not come back under this incarnation.
@@ -153,6 +155,26 @@ impl Membership {
             self.events
                 .push_back(MembershipEvent::Crashed(member.clone()));
         }
+    }
+
+    /// Marks a member Down for good, because its process has ended.
+    pub fn handle_exit(&mut self, now: Duration, member: &Member) {
+        self.advance(now);
+        let detection_time = self.detection_time;
+        if let Some(entry) = self.entry_mut(member) {
+            let was_up = entry.down_since.is_none();
+            entry.record_crash(now, detection_time);
+            (entry.has_exited, entry.is_isolated) = (true, false);
+            if was_up {
+                self.events
+                    .push_back(MembershipEvent::Exited(member.clone()));
+            }
+        }
+    }
+
+    /// Whether this incarnation is a member whose process has ended.
+    pub fn has_exited(&self, member: &Member) -> bool {
+        (self.members.get(&member.node)).is_some_and(|it| it.has_exited && it.member == *member)
     }
 
     /// Marks a member Down until [`end_isolation`](Self::end_isolation).
@@ -254,7 +276,7 @@ impl Membership {
     }
 
     fn time_out(&mut self, now: Duration, entry: MemberEntry) {
-        if entry.crash.is_some() || self.keep_majority.may_decide(now) {
+        if entry.crash.is_some() || entry.has_exited || self.keep_majority.may_decide(now) {
             return self.mark_gone(&entry.member, GoneReason::GraceOver);
         }
         self.events
@@ -420,8 +442,19 @@ impl Membership {
         self.pauses.before(now)
     }
 
+    /// Returns when this process has last resumed from a pause for which its peers may have marked it
+    /// Down.
+    pub fn resumed_at(&self, now: Duration) -> Option<Duration> {
+        let is_long = |pause| pause > self.detection_time && !self.members.is_empty();
+        if self.pauses.before(now).is_some_and(is_long) {
+            return Some(now);
+        }
+        self.pauses.resumed_at
+    }
+
     /// Advances time. A pause of this process does not count as silence of its peers (invariant 4).
     fn advance(&mut self, now: Duration) {
+        self.pauses.resumed_at = self.resumed_at(now);
         if let Some(pause) = self.pauses.advance(now) {
             // An input after the pause may already have set these, without advancing the time.
             let latest_contact_until = now + self.detection_time.max(CONTACT_WINDOW);
@@ -479,10 +512,13 @@ impl Membership {
         }
     }
 
-    /// Makes a live incarnation Up, unless it is isolated, Gone or below one that was seen
+    /// Makes a live incarnation Up, unless it is isolated, has exited, is Gone or is below one that was seen
     /// (invariants 1 and 2).
     fn admit(&mut self, member: &Member) -> Option<&mut MemberEntry> {
-        if member.node == self.me.node || self.fence.contains(member.origin()) {
+        if member.node == self.me.node
+            || self.fence.contains(member.origin())
+            || self.has_exited(member)
+        {
             return None;
         }
         if self

@@ -14,6 +14,8 @@ pub(super) struct Pauses {
     threshold: Duration,
     last_input: Duration,
     recovered_at: Duration,
+    /// When the last pause ended during which peers may have marked this node Down.
+    pub(super) resumed_at: Option<Duration>,
 }
 
 impl Pauses {
@@ -22,6 +24,7 @@ impl Pauses {
             threshold: (gossip_interval * 5).max(Duration::from_secs(1)),
             last_input: Duration::ZERO,
             recovered_at: Duration::ZERO,
+            resumed_at: None,
         }
     }
 

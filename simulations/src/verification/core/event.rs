@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use headcount_cluster::Class;
 use headcount_cluster::link::handshake::{Hello, HelloReply};
+use headcount_cluster::link::idle::Greeting;
 
 use super::connection::Endpoint;
 use super::gossip::Message;
@@ -37,6 +38,9 @@ pub(crate) enum Event {
 pub(crate) enum Segment {
     Hello(Box<Hello>),
     HelloReply(Box<HelloReply>),
+    Greeting(Box<Greeting>),
+    /// The byte that announces the close of an idle connection.
+    StillRunning,
     Frame(Class, Bytes),
     /// A gossip message sent over the link because datagrams do not get through.
     Gossip(Message),
@@ -46,6 +50,10 @@ pub(crate) enum Segment {
 
 /// The close reason for a connection attempt that was refused.
 pub(crate) const PORT_CLOSED: &str = "the connection was refused";
+
+/// The close reasons that stand for a reset. All others stand for a FIN.
+pub(crate) const RESET: &str = "the connection was reset";
+pub(crate) const UNKNOWN_CONNECTION: &str = "the peer does not know the connection";
 
 /// The timers of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

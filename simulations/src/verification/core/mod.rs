@@ -12,6 +12,7 @@
 //! - `pacing`: the bandwidth of machines
 //! - `gossip`: the model of chitchat
 //! - `machine`, `process`: hosts and the nodes on them; `shell`: drives a process's presence state
+//! - `idle`: a process's idle connections
 //! - `jobs`: client futures; `clock`: wall time; `trace`: the record of deliveries
 //! - `stage`: executes the steps of a plan
 
@@ -19,6 +20,7 @@ mod clock;
 mod connection;
 mod event;
 mod gossip;
+mod idle;
 mod jobs;
 mod machine;
 mod net;
@@ -38,11 +40,11 @@ use std::sync::Arc;
 
 use headcount::Config;
 use headcount::config::Limits;
-use headcount_cluster::ClusterConfig;
 use headcount_cluster::primitives::knobs::KnobGuard;
+use headcount_cluster::{ClusterConfig, Origin};
 
 use self::connection::Endpoint;
-use self::event::{Event, PORT_CLOSED, Segment};
+use self::event::{Event, PORT_CLOSED, Segment, UNKNOWN_CONNECTION};
 use self::jobs::Jobs;
 use self::machine::{Input, Machine};
 use self::net::{Net, wire_size};
@@ -228,9 +230,7 @@ impl CoreWorld {
             (false, false) if running_id.is_none() && matches!(segment, Segment::Hello(_)) => {
                 self.net.send_reset(to, PORT_CLOSED);
             }
-            (false, false) => self
-                .net
-                .send_reset(to, "the peer does not know the connection"),
+            (false, false) => self.net.send_reset(to, UNKNOWN_CONNECTION),
             (true, _) if machine.is_paused => machine.buffer_input(Input::Segment { to, segment }),
             (true, _) => self.handle_input(node, Input::Segment { to, segment }),
         }
@@ -259,8 +259,21 @@ impl CoreWorld {
         };
         act(process, &mut self.net);
         process.run_pending(&mut self.net);
-        if process.has_ended() {
+        let (exits, has_ended) = (process.take_exits(), process.has_ended());
+        for origin in exits {
+            self.check_exit(node, origin);
+        }
+        if has_ended {
             self.end_process(node);
+        }
+    }
+
+    /// Fails the run if a node has reported the exit of a process that is running or paused.
+    fn check_exit(&self, reporter: u32, origin: Origin) {
+        let mut processes = self.machines.iter().filter_map(|it| it.process.as_ref());
+        if let Some(running) = processes.find(|process| process.has_been(origin)) {
+            let node = &running.me().node;
+            panic!("n{reporter} has reported the exit of {node}, which is running: {self:?}");
         }
     }
 

@@ -17,7 +17,7 @@ use rand::rngs::SmallRng;
 
 use super::clock::SharedTime;
 use super::connection::{Connections, Endpoint};
-use super::event::{Event, PORT_CLOSED, Segment, Timer};
+use super::event::{Event, PORT_CLOSED, RESET, Segment, Timer};
 use super::gossip::{Incarnation, Message};
 use super::queue::EventQueue;
 use super::trace::Trace;
@@ -326,6 +326,11 @@ impl Net {
                 self.trace
                     .record(self.now, from, at, "answer", &encode(&**answer));
             }
+            Segment::Greeting(greeting) => {
+                self.trace
+                    .record(self.now, from, at, "greeting", &encode(&**greeting));
+            }
+            Segment::StillRunning => self.trace.record(self.now, from, at, "running", &[]),
             Segment::Close(reason) => {
                 self.trace
                     .record(self.now, from, at, "end", reason.as_bytes());
@@ -593,7 +598,7 @@ impl Net {
                 self.now,
                 Event::Segment {
                     to,
-                    segment: Segment::Close("the connection was reset"),
+                    segment: Segment::Close(RESET),
                 },
             );
         }
@@ -610,7 +615,8 @@ pub(crate) fn wire_size(segment: &Segment) -> usize {
     match segment {
         Segment::Frame(_, payload) => HEADER_BYTES + payload.len(),
         Segment::Gossip(message) => HEADER_BYTES + message.bytes(),
-        Segment::Hello(_) | Segment::HelloReply(_) => HANDSHAKE_BYTES,
+        Segment::Hello(_) | Segment::HelloReply(_) | Segment::Greeting(_) => HANDSHAKE_BYTES,
+        Segment::StillRunning => 1,
         Segment::Close(_) => 0,
     }
 }

@@ -22,7 +22,7 @@ use headcount_cluster::core::{Core, DialResult, Output, Phase};
 use headcount_cluster::link::frame::ControlFrame;
 use headcount_cluster::link::handshake::{Hello, HelloReply, Intent, PROTOCOL_MAX};
 use headcount_cluster::{
-    Class, ClusterClock, ClusterConfig, ClusterEvent, ClusterIdentity, Link, WallClock,
+    Class, ClusterClock, ClusterConfig, ClusterEvent, ClusterIdentity, Link, Origin, WallClock,
 };
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -31,6 +31,7 @@ use super::clock::MachineClock;
 use super::connection::Endpoint;
 use super::event::{PORT_CLOSED, Segment, Timer};
 use super::gossip::{Gossip, Incarnation, Message};
+use super::idle::IdleConnections;
 use super::net::Net;
 use super::shell::{Scheduler, Shell};
 
@@ -50,8 +51,13 @@ pub(crate) struct Process {
     core: Core,
     /// When the core is called next.
     wakes_at: Option<u64>,
-    /// The core's call number for each pending connection attempt.
-    dials: BTreeMap<Endpoint, u64>,
+    /// The core's number and the intent of each pending connection attempt.
+    dials: BTreeMap<Endpoint, (u64, Intent)>,
+    idle: IdleConnections,
+    /// All of its incarnations so far.
+    origins: Vec<Origin>,
+    /// The exits that it has reported, and the world has yet to check.
+    exits: Vec<Origin>,
     links: BTreeMap<Endpoint, Link>,
     /// The connections of links, by their numbers.
     endpoints: BTreeMap<u64, Endpoint>,
@@ -112,6 +118,9 @@ impl Process {
             core,
             wakes_at: None,
             dials: BTreeMap::new(),
+            idle: IdleConnections::default(),
+            origins: Vec::new(),
+            exits: Vec::new(),
             links: BTreeMap::new(),
             endpoints: BTreeMap::new(),
             gossip: None,
@@ -155,6 +164,16 @@ impl Process {
         self.has_ended
     }
 
+    /// Whether this is one of its incarnations.
+    pub(crate) fn has_been(&self, origin: Origin) -> bool {
+        self.origins.contains(&origin)
+    }
+
+    /// Takes the exits that it has reported since the last call.
+    pub(crate) fn take_exits(&mut self) -> Vec<Origin> {
+        std::mem::take(&mut self.exits)
+    }
+
     /// Handles a datagram.
     pub(crate) fn handle_datagram(&mut self, net: &mut Net, from: u32, message: &Message) {
         let Some(gossip) = &mut self.gossip else {
@@ -171,7 +190,12 @@ impl Process {
 
     /// Handles a segment of a connection.
     pub(crate) fn handle_segment(&mut self, net: &mut Net, to: Endpoint, segment: Segment) {
+        if self.idle.contains(to) {
+            return self.idle.handle_segment(&mut self.core, net, to, &segment);
+        }
         match segment {
+            // This process has given up the connection during its handshake.
+            Segment::Greeting(_) | Segment::StillRunning => {}
             Segment::Hello(hello) => self.handle_hello(net, to, &hello),
             Segment::HelloReply(reply) => self.finish_dial(net, to, (*reply).into()),
             Segment::Frame(class, payload) => self.handle_frame(net, to, class, &payload),
@@ -269,8 +293,9 @@ impl Process {
         match output {
             Output::Resolve { name, .. } => unreachable!("{name} is not an IP address"),
             Output::Dial { number, to, hello } => {
+                let intent = hello.intent;
                 let end = net.dial(self.node, self.id, node_at(to), Segment::Hello(hello));
-                self.dials.insert(end, number);
+                self.dials.insert(end, (number, intent));
                 self.schedule_after(net, self.config.connect_timeout, Timer::ConnectTimeout(end));
             }
             Output::StartGossip => self.start_gossip(net),
@@ -304,7 +329,11 @@ impl Process {
                 }
             }
             Output::Close(link) => self.close_link(net, &link),
+            Output::CloseIdle(number) => self.idle.close(net, number),
             Output::Emit(event) => {
+                if let ClusterEvent::MemberExited(origin) = event {
+                    self.exits.push(origin);
+                }
                 self.has_ended |= matches!(event, ClusterEvent::Superseded { .. });
                 self.notify_shell(net, event);
             }
@@ -323,6 +352,7 @@ impl Process {
     // ---- gossip
 
     fn start_gossip(&mut self, net: &mut Net) {
+        self.origins.push(self.core.me().origin());
         net.incarnations
             .push(Incarnation::new(self.core.me().clone()));
         self.gossip = Some(Gossip::new(net.incarnations.len() as u32 - 1, &self.config));
@@ -397,7 +427,7 @@ impl Process {
 
     // ---- connections
 
-    /// Replies to a hello, and starts a link if the peer requested one and is accepted.
+    /// Replies to a hello, and starts a link or an idle connection if the peer requested one and is accepted.
     fn handle_hello(&mut self, net: &mut Net, end: Endpoint, hello: &Hello) {
         if let Some(half) = net.connections.half_mut(end) {
             half.process_id = Some(self.id);
@@ -411,7 +441,13 @@ impl Process {
                 None
             }
         };
+        let is_idle = hello.intent == Intent::Idle && matches!(reply, HelloReply::Accepted { .. });
         net.send(end, Segment::HelloReply(Box::new(reply)));
+        if is_idle {
+            return self
+                .idle
+                .open(&mut self.core, net, end, hello.member.clone());
+        }
         let link = accepted_as.and_then(|me| {
             self.core
                 .handle_accepted(from_micros(net.now), &me, &hello.member, PROTOCOL_MAX)
@@ -420,11 +456,16 @@ impl Process {
     }
 
     fn finish_dial(&mut self, net: &mut Net, end: Endpoint, outcome: DialResult) {
-        if let Some(number) = self.dials.remove(&end) {
+        if let Some((number, intent)) = self.dials.remove(&end) {
+            if let (DialResult::Accepted { member, .. }, Intent::Idle) = (&outcome, intent) {
+                self.idle.open(&mut self.core, net, end, member.clone());
+            }
             let link = self
                 .core
                 .handle_dial_result(from_micros(net.now), number, outcome);
-            self.attach_link(net, end, link);
+            if !self.idle.contains(end) {
+                self.attach_link(net, end, link);
+            }
         }
     }
 

@@ -8,7 +8,7 @@
 use headcount_cluster::Class;
 use headcount_cluster::encryption;
 use headcount_cluster::link::frame::{CLASS_BYTES, HEADER_BYTES, header};
-use headcount_cluster::link::handshake::{PREFIX_BYTES, decode_prefix};
+use headcount_cluster::link::handshake::{MAGIC, PREFIX_BYTES, decode_prefix};
 
 /// The counts for a range of bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -83,6 +83,11 @@ impl FrameMeter {
         let &[a, b, c, d, class] = &self.partial[..] else {
             return;
         };
+        // An idle connection continues with another handshake message.
+        if MAGIC.starts_with(&self.partial) {
+            self.invalid = true;
+            return;
+        }
         let length = u32::from_le_bytes([a, b, c, d]) as usize;
         self.skip = length.saturating_sub(CLASS_BYTES);
         let is_class = |of| header(of, 0)[HEADER_BYTES - 1] == class;

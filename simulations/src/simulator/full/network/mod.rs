@@ -23,7 +23,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use headcount_cluster::Network;
-use headcount_cluster::net::{Datagrams, Listener, Stream};
+use headcount_cluster::net::{AddressedStream, Datagrams, Listener, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
@@ -115,6 +115,10 @@ impl Network for SimulatedNetwork {
         async move { Ok(Box::new(self.dial(addr).await?) as _) }.boxed()
     }
 
+    fn connect_addressed(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<AddressedStream>> {
+        async move { Ok(self.dial(addr).await?.addressed()) }.boxed()
+    }
+
     fn resolve<'a>(&'a self, host_port: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         discovery::resolve(self.machine, host_port, &self.fabric).boxed()
     }
@@ -142,6 +146,14 @@ impl Listener for SimulatedListener {
         async move {
             let (stream, from) = self.next_connection().await;
             Ok((Box::new(stream) as _, from))
+        }
+        .boxed()
+    }
+
+    fn accept_addressed(&self) -> BoxFuture<'_, io::Result<(AddressedStream, SocketAddr)>> {
+        async move {
+            let (stream, from) = self.next_connection().await;
+            Ok((stream.addressed(), from))
         }
         .boxed()
     }
@@ -173,6 +185,11 @@ impl SimulatedStream {
     /// The addresses of this end and the other.
     pub(crate) fn addrs(&self) -> io::Result<[SocketAddr; 2]> {
         self.fabric.addrs(self.end)
+    }
+
+    fn addressed(self) -> AddressedStream {
+        let local = self.addrs().ok().map(|[local, _]| local);
+        (Box::new(self), local)
     }
 
     /// Waits for bytes or the end of the stream, and copies them without consuming them.

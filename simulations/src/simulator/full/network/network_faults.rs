@@ -1,4 +1,4 @@
-//! The network faults of a script: partitions, firewalls, latency, loss and duplication.
+//! The network faults of a script: partitions, firewalls, proxies, latency, loss and duplication.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -74,6 +74,18 @@ impl World {
         self.fabric
             .update_route(from, to, |route| route.set_bandwidth(Some(0)));
         self.fabric.reject(from, to);
+    }
+
+    /// Puts a TCP proxy in front of a machine's node, as a service mesh does. Its current connections
+    /// to other nodes are reset. On new ones, the two ends see different addresses, and a reset reaches
+    /// them as an orderly close.
+    ///
+    /// Other nodes then cannot tell a [`crash`](Self::crash) of this node from a partition, nor can it
+    /// tell theirs. The proxy is not a fault, so [`heal`](Self::heal) does not remove it.
+    #[track_caller]
+    pub fn proxy(&mut self, machine: &str) {
+        self.record_action(format!("a TCP proxy is put in front of {machine}"));
+        self.fabric.add_proxy(self.index(machine));
     }
 
     /// Drops the packets from `from` to `to` that carry more than 1,350 bytes, as an MTU black hole

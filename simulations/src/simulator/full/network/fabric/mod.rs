@@ -90,6 +90,7 @@ struct MachineState {
     paused: bool,
     powered_off: bool,
     link_down: bool,
+    has_proxy: bool,
     ports_used: u16,
     received: Received,
 }
@@ -102,6 +103,8 @@ struct Connection {
     silent: bool,
     /// Whether reads split and join writes, and a close with unread data is a reset.
     is_realistic: bool,
+    /// Whether it passes through a proxy, which hides the client's port and turns a reset into a close.
+    is_proxied: bool,
 }
 
 /// One end of a connection, and the data in flight to it.
@@ -298,6 +301,21 @@ impl Fabric {
     pub(crate) fn reject(&self, from: usize, to: usize) {
         self.update_route(from, to, Route::reject);
         self.reset_connections(from, to);
+    }
+
+    /// Puts a proxy in front of the nodes' port on a machine, and resets the connections that bypass it.
+    pub(crate) fn add_proxy(&self, machine: usize) {
+        let now = self.now();
+        self.with(|state| {
+            state.machines[machine].has_proxy = true;
+            for connection in state.connections.values_mut() {
+                let is_affected = connection.sides.iter().any(|it| it.machine == machine);
+                if is_affected && connection.sides[1].addr.port() == PORT && !connection.is_proxied
+                {
+                    connection.reset(now, &mut state.woken);
+                }
+            }
+        });
     }
 
     pub(crate) fn reset_connections(&self, from: usize, to: usize) {

@@ -14,13 +14,14 @@ use std::time::Duration;
 use tokio::io::ReadBuf;
 
 use super::{
-    Anomaly, Connection, DialOutcome, Endpoint, Fabric, ReadMode, Segment, SegmentPayload, Side,
-    State, Wait, Waiter, Waiters, insert_unused,
+    Anomaly, Connection, DialOutcome, Endpoint, FIRST_PORT, Fabric, ReadMode, Segment,
+    SegmentPayload, Side, State, Wait, Waiter, Waiters, insert_unused,
 };
 use crate::shared::bandwidth::Demand;
 use crate::shared::plan::FaultKind;
 use crate::shared::stage::{Received, Traffic};
 use crate::simulator::full::diagnostics::trace::Kind;
+use crate::simulator::full::machine::PORT;
 use crate::simulator::full::network::frame_meter::{FrameCounts, FrameMeter};
 use crate::simulator::full::network::route::{NetworkRng, RETRANSMISSION_TIMEOUT, count_fault};
 
@@ -83,7 +84,7 @@ impl Fabric {
             let from = state
                 .connections
                 .get(&connection)
-                .map_or(at, |connection| connection.sides[0].addr);
+                .map_or(at, Connection::source_addr);
             state.trace.record(now, from, at, Kind::Accepted, &[]);
             Poll::Ready((
                 Endpoint {
@@ -302,6 +303,8 @@ impl State {
                 sides,
                 silent: false,
                 is_realistic: self.is_realistic(to),
+                is_proxied: to.port() == PORT
+                    && (self.machines[from].has_proxy || self.machines[target].has_proxy),
             },
         );
         DialOutcome::Connected(
@@ -326,6 +329,7 @@ impl State {
             return Ok(Err(reset()));
         };
         let (silent, is_realistic) = (connection.silent, connection.is_realistic);
+        let is_proxied = connection.is_proxied;
         let [side, other] = ends(&mut connection.sides, end.side);
         match side.ended {
             Some(Kind::Reset) => return Ok(Err(reset())),
@@ -353,6 +357,7 @@ impl State {
             return Err(Wait::Wake);
         }
         if !matches!(segment.payload, SegmentPayload::Bytes(..)) {
+            let is_reset = is_reset && !is_proxied;
             if mode == ReadMode::Consume {
                 let kind = if is_reset { Kind::Reset } else { Kind::Closed };
                 side.ended = Some(kind);
@@ -536,6 +541,17 @@ impl State {
 }
 
 impl Connection {
+    /// The address at which the server sees the client.
+    fn source_addr(&self) -> SocketAddr {
+        let client = self.sides[0].addr;
+        if self.is_proxied {
+            // No machine uses these ports for its own connections.
+            SocketAddr::new(client.ip(), client.port() - FIRST_PORT / 2)
+        } else {
+            client
+        }
+    }
+
     /// Resets both ends immediately. Data in flight is lost.
     pub(super) fn reset(&mut self, now: Duration, woken: &mut Vec<Waker>) {
         for side in &mut self.sides {
