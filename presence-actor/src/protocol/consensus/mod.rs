@@ -15,6 +15,7 @@
 //! - `election`: the status that nodes exchange, and which voter leads
 //! - `round`: the execution of commands
 //! - `voters`: changes of the configuration; `generation`: the start of Raft, and its recovery
+//! - `recovery`: what leases and actors must know of a new generation
 //! - `departures`: graceful leaves of voters
 //! - `quorum`: what is missing when there can be no leader
 
@@ -23,6 +24,7 @@ mod election;
 mod generation;
 mod quorum;
 mod raft;
+mod recovery;
 mod replication;
 mod round;
 mod storage;
@@ -37,6 +39,7 @@ use self::departures::Departures;
 use self::election::Election;
 pub use self::quorum::{ForgetError, Remedy, Shortfall, Voters};
 use self::raft::Raft;
+use self::recovery::RecoveryHistory;
 use self::replication::Replication;
 use self::round::Rounds;
 pub use self::round::{Confirmation, RoundStart};
@@ -64,6 +67,7 @@ pub(crate) struct Consensus {
     forgotten: BTreeSet<NodeId>,
     /// Voters whose logs a starting node has [taken over](takeover), until there is a leader.
     retired: BTreeSet<NodeId>,
+    history: RecoveryHistory,
     departures: Departures,
     pub(super) has_had_leader: bool,
     /// The status that the peers were last sent.
@@ -91,6 +95,7 @@ impl Consensus {
             handed_over: WireVector::new(),
             forgotten: BTreeSet::new(),
             retired: BTreeSet::new(),
+            history: RecoveryHistory::default(),
             departures: Departures::new(),
             has_had_leader: false,
             announced: None,
@@ -157,6 +162,7 @@ impl State {
         self.update_leader();
         if self.leader().is_none() {
             self.advance_generation(now);
+            self.record_recovery(now);
             self.campaign_if_due();
         } else {
             self.end_generation_change();
