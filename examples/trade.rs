@@ -67,8 +67,6 @@ impl Hosted for Player {
     type Saved = State;
     type Event = ();
 
-    const EARLY_TAKEOVER: bool = true;
-
     fn calls(calls: &mut Calls<Self>) {
         calls
             .on::<Buy>("buy")

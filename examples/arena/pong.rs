@@ -37,8 +37,6 @@ impl Hosted for Pong {
     type Saved = Court;
     type Event = Frame;
 
-    const EARLY_TAKEOVER: bool = true;
-
     fn calls(calls: &mut Calls<Self>) {
         calls.on::<Steer>("steer");
     }

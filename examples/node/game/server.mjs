@@ -41,7 +41,7 @@ class Floor extends Room {
 }
 
 const server = defineServer({
-  rooms: { floor: defineRoom(durable(Floor, { matchMaker, earlyTakeover: true })) },
+  rooms: { floor: defineRoom(durable(Floor, { matchMaker })) },
   presence,
   driver: new HeadcountDriver(presence), // this line and the previous one connect the processes
   greet: false,

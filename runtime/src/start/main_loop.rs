@@ -39,6 +39,8 @@ impl Runner {
         mut commands: mpsc::Receiver<NodeCommand>,
         gossip_interval: Duration,
     ) {
+        // Dropped before `self.cluster`, whose closed sockets make peers revoke the lease.
+        let _lease = self.node.services.leases.close_on_drop();
         self.serve_clients();
         let mut refresh = tokio::time::interval(gossip_interval);
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);

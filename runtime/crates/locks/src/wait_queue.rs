@@ -8,7 +8,7 @@
 //! mutual exclusion from `compare_and_set`.
 //!
 //! The entries of lagging nodes are skipped, because such a node may not see its turn for a long time,
-//! or may not reach the home node. It keeps its ticket, and still tries when it finds itself first.
+//! or may not reach the leader. It keeps its ticket, and still tries when it finds itself first.
 
 use std::sync::Arc;
 use std::time::Duration;

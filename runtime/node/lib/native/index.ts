@@ -211,7 +211,6 @@ export interface Native {
     capacity: number | undefined,
     milliseconds: number,
     backupNodes: number,
-    earlyTakeover: boolean,
     version: number,
   ): void;
   watchRoomHost(host: number, moveMilliseconds: number | undefined): void;

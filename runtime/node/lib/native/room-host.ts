@@ -15,7 +15,6 @@ export type RoomExit = "moved" | "unsaved" | "aborted" | "ended" | "threw" | "un
 export interface HostingOptions {
   capacity: number | undefined;
   backupNodes: number;
-  earlyTakeover: boolean;
   snapshotVersion: number;
   /** How long a room may take to stop when it is asked to move, in milliseconds. */
   moveTimeout: number;
@@ -40,13 +39,12 @@ export class RoomHost {
   async host({
     capacity,
     backupNodes,
-    earlyTakeover,
     snapshotVersion,
     moveTimeout,
     moveAfterStall,
     start,
   }: HostingOptions): Promise<void> {
-    native.startRoomHost(this.#id, capacity, moveTimeout, backupNodes, earlyTakeover, snapshotVersion);
+    native.startRoomHost(this.#id, capacity, moveTimeout, backupNodes, snapshotVersion);
     const handle = (item: NativeValue): void => {
       const [event, number, roomId, snapshot] = item as [RoomRequest | "start" | "ping", number, string, string];
       if (event === "ping") {

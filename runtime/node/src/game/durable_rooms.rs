@@ -63,7 +63,6 @@ pub fn start_room_host(
     capacity: Option<u32>,
     handover_milliseconds: f64,
     backup_nodes: u32,
-    early_takeover: bool,
     version: u32,
 ) -> Result<(), CodedError> {
     let host = host_of(stream)?;
@@ -73,7 +72,6 @@ pub fn start_room_host(
             capacity: capacity.map(|rooms| rooms as usize),
             handover_timeout: timeout_from_millis(handover_milliseconds),
             backup_nodes: Some(backup_nodes as usize),
-            early_takeover,
             version,
         };
         let mut events = host.handle.host(options).await.map_err(actor_error)?;

@@ -73,7 +73,7 @@ impl ClusterAdmission {
             match turn {
                 Ok(Some(lock)) => {
                     self.take_turn(&queue, &lock).await;
-                    lock.release_locally();
+                    drop(lock);
                 }
                 Ok(None) => {}
                 Err(error) => queue.fail_until(Instant::now(), &error),

@@ -86,8 +86,6 @@ mod hosted_actors_1 {
         type Saved = Game; // the snapshot from which another host restores the actor
         type Event = Game; // the events sent to players
 
-        const EARLY_TAKEOVER: bool = true; // with `majority`, resume without waiting for a crashed host's lease
-
         fn calls(calls: &mut Calls<Self>) { calls.on::<Take>("take"); }
         fn save(&self) -> Game { self.game.clone() }
         fn begin(here: Here<Self>, saved: Option<Game>) -> Self {

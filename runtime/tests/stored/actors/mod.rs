@@ -2,7 +2,6 @@
 
 mod deadlock;
 mod discarded;
-mod early_takeover;
 mod fencing;
 mod partition;
 mod plain_guild;

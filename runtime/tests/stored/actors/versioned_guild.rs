@@ -1,4 +1,4 @@
-//! An actor that holds gold, with a snapshot version and the choice of early takeover.
+//! An actor that holds gold, with a snapshot version.
 
 use std::error::Error;
 
@@ -7,7 +7,7 @@ use headcount::Node;
 use headcount::actors::{Actors, Calls, Here, Hosted};
 use serde::{Deserialize, Serialize};
 
-pub(super) struct Guild<const VERSION: u32 = 0, const EARLY: bool = false> {
+pub(super) struct Guild<const VERSION: u32 = 0> {
     here: Here<Self>,
     state: State,
 }
@@ -28,22 +28,21 @@ pub(super) struct Deposit(pub(super) u64);
 #[rtype(result = "(u64, Option<u32>)")]
 pub(super) struct Describe;
 
-impl<const VERSION: u32, const EARLY: bool> Guild<VERSION, EARLY> {
+impl<const VERSION: u32> Guild<VERSION> {
     pub(super) fn all(node: &Node) -> Actors<Self> {
         node.actors("guild").timeout(crate::nodes::TIMEOUT)
     }
 }
 
-impl<const VERSION: u32, const EARLY: bool> Actor for Guild<VERSION, EARLY> {
+impl<const VERSION: u32> Actor for Guild<VERSION> {
     type Context = Context<Self>;
 }
 
-impl<const VERSION: u32, const EARLY: bool> Hosted for Guild<VERSION, EARLY> {
+impl<const VERSION: u32> Hosted for Guild<VERSION> {
     type Saved = State;
     type Event = ();
 
     const SNAPSHOT_VERSION: u32 = VERSION;
-    const EARLY_TAKEOVER: bool = EARLY;
 
     fn migrate(version: u32, json: &str) -> Result<State, Box<dyn Error>> {
         Ok(State {
@@ -69,7 +68,7 @@ impl<const VERSION: u32, const EARLY: bool> Hosted for Guild<VERSION, EARLY> {
     }
 }
 
-impl<const VERSION: u32, const EARLY: bool> Handler<Deposit> for Guild<VERSION, EARLY> {
+impl<const VERSION: u32> Handler<Deposit> for Guild<VERSION> {
     type Result = ResponseFuture<Option<u64>>;
 
     fn handle(&mut self, Deposit(amount): Deposit, _: &mut Context<Self>) -> Self::Result {
@@ -80,7 +79,7 @@ impl<const VERSION: u32, const EARLY: bool> Handler<Deposit> for Guild<VERSION, 
     }
 }
 
-impl<const VERSION: u32, const EARLY: bool> Handler<Describe> for Guild<VERSION, EARLY> {
+impl<const VERSION: u32> Handler<Describe> for Guild<VERSION> {
     type Result = MessageResult<Describe>;
 
     fn handle(&mut self, _: Describe, _: &mut Context<Self>) -> Self::Result {

@@ -36,7 +36,6 @@ async function startServer(dataDir, versions) {
         matchMaker,
         fields: ["gold"],
         snapshotVersion,
-        earlyTakeover: true,
         hookTimeout: 60_000,
         leaveOnDrop: false,
       }),

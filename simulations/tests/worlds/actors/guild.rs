@@ -24,7 +24,7 @@ thread_local! {
     static EVENTS: RefCell<Vec<String>> = RefCell::default();
 }
 
-pub(crate) struct Guild<const SLEEPS: bool, const IS_EARLY: bool = false> {
+pub(crate) struct Guild<const SLEEPS: bool> {
     here: Here<Self>,
     state: State,
 }
@@ -57,13 +57,13 @@ pub(crate) enum Order {
     Stop,
 }
 
-impl<const SLEEPS: bool, const IS_EARLY: bool> Guild<SLEEPS, IS_EARLY> {
+impl<const SLEEPS: bool> Guild<SLEEPS> {
     fn log(&self, event: &str) {
         EVENTS.with_borrow_mut(|events| events.push(format!("{} {event}", self.here.id())));
     }
 }
 
-impl<const SLEEPS: bool, const IS_EARLY: bool> Actor for Guild<SLEEPS, IS_EARLY> {
+impl<const SLEEPS: bool> Actor for Guild<SLEEPS> {
     type Context = Context<Self>;
 
     fn started(&mut self, _: &mut Context<Self>) {
@@ -71,12 +71,11 @@ impl<const SLEEPS: bool, const IS_EARLY: bool> Actor for Guild<SLEEPS, IS_EARLY>
     }
 }
 
-impl<const SLEEPS: bool, const IS_EARLY: bool> Hosted for Guild<SLEEPS, IS_EARLY> {
+impl<const SLEEPS: bool> Hosted for Guild<SLEEPS> {
     type Saved = State;
     type Event = u64;
 
     const IDLE_TIMEOUT: Option<Duration> = if SLEEPS { Some(IDLE_TIMEOUT) } else { None };
-    const EARLY_TAKEOVER: bool = IS_EARLY;
 
     fn calls(calls: &mut Calls<Self>) {
         calls.on::<Order>("order");
@@ -103,7 +102,7 @@ impl<const SLEEPS: bool, const IS_EARLY: bool> Hosted for Guild<SLEEPS, IS_EARLY
     }
 }
 
-impl<const SLEEPS: bool, const IS_EARLY: bool> Handler<Order> for Guild<SLEEPS, IS_EARLY> {
+impl<const SLEEPS: bool> Handler<Order> for Guild<SLEEPS> {
     type Result = ResponseFuture<Result<State, String>>;
 
     fn handle(&mut self, order: Order, ctx: &mut Context<Self>) -> Self::Result {

@@ -80,7 +80,6 @@ impl<const VERSION: u32> Hosted for Guild<VERSION> {
     type Event = ();
 
     const SNAPSHOT_VERSION: u32 = VERSION;
-    const EARLY_TAKEOVER: bool = true;
     const IDLE_TIMEOUT: Option<Duration> = Some(Duration::from_millis(1500));
 
     fn calls(calls: &mut Calls<Self>) {

@@ -45,8 +45,6 @@ impl Hosted for Battle {
     type Saved = BattleState;
     type Event = ();
 
-    const EARLY_TAKEOVER: bool = true;
-
     fn calls(_: &mut Calls<Self>) {}
 
     fn begin(here: Here<Self>, saved: Option<BattleState>) -> Self {

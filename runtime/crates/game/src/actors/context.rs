@@ -146,6 +146,9 @@ impl<A: Hosted> Here<A> {
     /// fencing token: a database can reject writes with a lower epoch.
     ///
     /// An id that is created again continues above the epochs that its earlier actors have read.
+    ///
+    /// Once the cluster has continued without most of its voters, epochs jump to the time of that in
+    /// milliseconds, above any that were lost with them. Store them with 64 bits.
     pub fn epoch(&self) -> u64 {
         let cell = &self.0.cell;
         let epoch = cell.claim().epoch;
@@ -209,13 +212,11 @@ impl<A: Hosted> Here<A> {
     /// Takes a snapshot as soon as the actor yields, and waits until it is confirmed. A handler that
     /// replies only then is never rolled back by the crash of its host.
     ///
-    /// With `home_requires = "majority"`, the Raft log confirms it, so it also survives any partition,
-    /// and with `data_dir` a power loss on all nodes. With `any`, every reachable node has it in memory.
+    /// The Raft log confirms it, so it also survives a partition, and with `data_dir` a power loss on
+    /// all nodes. The exception is a side that has proceeded without a majority: its state is discarded
+    /// if the other side has kept the actor running.
     ///
-    /// The save continues if the future is dropped.
-    ///
-    /// The snapshot must be confirmed within `limits.home_wait`. With `any`, that fails while half
-    /// of the nodes or more are unreachable and may be running.
+    /// The save continues if the future is dropped. It must be confirmed within `limits.home_wait`.
     ///
     /// # Errors
     /// [`ActorError::Invalid`] or [`ActorError::Node`] if the snapshot could not be written, and

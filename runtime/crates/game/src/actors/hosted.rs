@@ -120,19 +120,8 @@ pub trait Hosted: Actor<Context = Context<Self>> {
     /// to sleep each second. Timers and spawned futures do not keep an actor awake. `create` and
     /// `follow` do not wake it, and followers keep their streams. If `begin` or `started` sets an
     /// alarm, it does so at every wake.
-    ///
-    /// With `home_requires = "any"`, actors stay awake while a node is Down and has not crashed,
-    /// because it may be on the other side of a partition, and for 30 seconds afterwards.
     #[doc(alias("passivation", "collection_age"))]
     const IDLE_TIMEOUT: Option<Duration> = None;
-
-    /// With `home_requires = "majority"`, whether the actor resumes as soon as its host seems to have
-    /// crashed, instead of about four seconds later, when the host's lease has expired.
-    ///
-    /// A firewall that rejects looks like a crash. The old instance then runs beside the new one for
-    /// at most that long. It can answer calls, run timers and emit events, but can confirm no
-    /// [save](Here::save_and_wait) and no [award](Here::award), and its state is discarded.
-    const EARLY_TAKEOVER: bool = false;
 
     /// Registers the messages that callers may send.
     fn calls(calls: &mut Calls<Self>);

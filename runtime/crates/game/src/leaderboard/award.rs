@@ -15,7 +15,7 @@
 //!
 //! A node commits a player's pending awards in batches, from one task on the node's thread, where
 //! neither a cancelled nor a blocked caller can hold up the others. Nodes that conflict take turns:
-//! otherwise the record's home node, which needs no round trip, would always win.
+//! otherwise the leader, which needs no round trip, would always win.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -177,7 +177,7 @@ impl Committer {
                     self.finish_batch(&Ok(total));
                     turn = None;
                     backoff.reset();
-                    // On the home node, an attempt completes without yielding.
+                    // An attempt can complete without yielding.
                     yield_now().await;
                     continue;
                 }
@@ -397,7 +397,7 @@ impl Committer {
         Ok(is_current.then_some(total))
     }
 
-    /// Whether the record has this value on its home node.
+    /// Whether the record has this value on the leader.
     async fn confirm(&self, record: Option<&[u8]>) -> Result<bool, Error> {
         let store = &self.services.store;
         store.compare_and_set(&self.key, record, record).await

@@ -1,8 +1,8 @@
 //! Garbage collection of the award records and receipts of deleted players and leaderboards.
 //!
 //! Any client can delete, trim or expire a leaderboard's hash, while no node has it open. Each node
-//! that stores awards therefore scans its keys slowly and continuously, and deletes the leftovers
-//! whose home node it is. No award depends on the scan, because an award checks its own record in the same way. The scan
+//! that stores awards therefore scans its keys slowly and continuously, and the leader deletes the
+//! leftovers. No award depends on the scan, because an award checks its own record in the same way. The scan
 //! also reports records that both sides of a partition have changed.
 //!
 //! A total that is written concurrently with a leaderboard's deletion survives it, and readers see it
@@ -100,8 +100,8 @@ pub(super) fn delete_total(
 /// Logs that `count` records, including this player's, have hidden a concurrent change.
 pub(super) fn warn_of_conflict(node: &NodeId, (leaderboard, player): (&str, &str), count: usize) {
     tracing::warn!(%node, players = count, "scores were changed concurrently, and one side's awards may be lost, \
-        for example for {player:?} on the leaderboard {leaderboard:?}. After a partition, correct these scores; \
-        home_requires = \"majority\" prevents it. Otherwise do not mix awards with direct writes");
+        for example for {player:?} on the leaderboard {leaderboard:?}. If a side of a partition has proceeded without a \
+        majority, correct these scores. Otherwise do not mix awards with direct writes");
 }
 
 /// Starts this node's sweeper, which runs until the node leaves.
@@ -232,7 +232,7 @@ impl Sweeper {
                         Some(end) => now.0.abs_diff(end.0) >= SEASON_END_GRACE_MS,
                         None => view.hexists(leaderboard.as_bytes(), player.as_bytes()) != Ok(true),
                     }
-                    && view.is_home(key)
+                    && view.is_leader()
                     && let Ok(Some(stored)) = view.get(key)
                     && seems_deleted(view, (leaderboard, player), Record::parse(Some(&stored)))
                 {
@@ -255,13 +255,13 @@ impl Sweeper {
     }
 }
 
-/// Whether a key holds receipts of a missing leaderboard, and this node is its home.
+/// Whether a key holds receipts of a missing leaderboard, and this node is the leader.
 fn is_unused_receipts(view: View<'_>, key: &[u8]) -> bool {
     split_key(key, RECEIPTS_PREFIX).is_some_and(|(leaderboard, _)| {
         !view
             .hlen(leaderboard.as_bytes())
             .is_ok_and(|players| players > 0)
-            && view.is_home(key)
+            && view.is_leader()
             && !view.is_incomplete()
     })
 }

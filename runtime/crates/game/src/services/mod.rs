@@ -131,25 +131,6 @@ impl NodeServices {
         self.threads.is_simulated()
     }
 
-    /// Whether a minority of the nodes may be running behind a partition, and restoring actors there.
-    pub(crate) fn may_be_on_larger_side(&self) -> bool {
-        let topology = self.topology();
-        self.store.read(|view| {
-            if view.may_be_cut_off() {
-                return false;
-            }
-            // The topology does not show yet that a node has just been marked Down.
-            let running = view.running_nodes();
-            let mut peers = topology.peers.iter();
-            peers.any(|(node, peer)| !running.contains(node) && !view.has_exited(peer.origin))
-        })
-    }
-
-    /// Whether this node may be on a side of a partition that is not the largest.
-    pub(crate) fn is_in_minority(&self) -> bool {
-        self.store.read(|view| !view.sees_majority())
-    }
-
     /// Whether a persistent node is absent, whose data file may be newer than the cluster's data.
     pub(crate) fn is_missing_files(&self) -> bool {
         self.store.is_missing_files()
@@ -168,11 +149,12 @@ impl NodeServices {
         self.hosts.close();
         let handover_timeout = *self.handover_timeout.lock() + HANDOVER_MARGIN;
         let _ = timeout(handover_timeout, self.hosts.wait()).await;
-        // Keep the lease while any actor remains: a handler that is blocking its thread may still
-        // act.
+        // A handler that is blocking its thread may still act, so its actor must not move yet.
         if self.actor_count.load(Ordering::Acquire) == 0 {
             let _ = timeout(RELEASE_TIMEOUT, self.release_lease()).await;
         }
+        // Peers revoke the lease as soon as this node has left.
+        self.leases.close();
     }
 
     /// Waits until the one-way messages that this node holds have been sent on. At the deadline,

@@ -11,12 +11,19 @@ use tokio::time::Instant;
 /// How long a node that has become ready may need to see all running nodes.
 const JOIN_TIME: Duration = Duration::from_secs(2);
 
+/// A node that lacks a majority for this long is on a side that has lost it. A shorter time can be
+/// part of an election or of the heal.
+const OUTAGE_TIME: Duration = Duration::from_secs(5);
+
+/// How long after that the node still counts as having served nothing. It covers a vote.
+const OUTAGE_MEMORY: Duration = Duration::from_secs(20);
+
 /// The greater one has the more recent saves.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum SideMembership {
-    /// The node has only loaded the side's data from its file.
-    Stored,
-    /// It was ready while it was apart from some other nodes.
+    /// The node has only loaded the side's data from its file, or has been waiting for a majority.
+    Idle,
+    /// It had a leader while it was apart from some other nodes.
     Serving,
 }
 
@@ -26,8 +33,9 @@ pub(crate) struct SideHistory {
     ready_at: Option<Instant>,
     /// The nodes that have been running ever since this one joined. `None` while it is joining.
     constant_nodes: Option<BTreeSet<NodeId>>,
-    /// When more than half of the nodes were last unreachable.
-    pub(crate) outnumbered_at: Option<WallMs>,
+    lacks_majority_since: Option<Instant>,
+    /// The last moment of an outage.
+    outage_at: Option<Instant>,
 }
 
 impl SideHistory {
@@ -38,13 +46,18 @@ impl SideHistory {
             started_at: store.now(),
             ready_at: None,
             constant_nodes: None,
-            outnumbered_at: None,
+            lacks_majority_since: None,
+            outage_at: None,
         }
     }
 
     pub(super) fn update(&mut self, store: &Store) {
-        if store.is_outnumbered() {
-            self.outnumbered_at = Some(store.now());
+        if !store.lacks_majority() {
+            self.lacks_majority_since = None;
+        } else if (self.lacks_majority_since.get_or_insert_with(Instant::now)).elapsed()
+            >= OUTAGE_TIME
+        {
+            self.outage_at = Some(Instant::now());
         }
         let running = store.running_nodes();
         if let Some(nodes) = &mut self.constant_nodes {
@@ -59,9 +72,14 @@ impl SideHistory {
     /// How this node belongs to a side, in a heal between these nodes. One that has started empty during
     /// the heal belongs to none, because chance has decided whose data it got first.
     pub(crate) fn membership(&self, running: &BTreeSet<NodeId>) -> Option<SideMembership> {
-        match &self.constant_nodes {
-            Some(nodes) if !running.is_subset(nodes) => Some(SideMembership::Serving),
-            Some(_) | None => self.has_loaded_file.then_some(SideMembership::Stored),
+        let was_apart = (self.constant_nodes.as_ref()).is_some_and(|it| !running.is_subset(it));
+        let had_outage = self
+            .outage_at
+            .is_some_and(|at| at.elapsed() < OUTAGE_MEMORY);
+        if was_apart && !had_outage {
+            Some(SideMembership::Serving)
+        } else {
+            (was_apart || self.has_loaded_file).then_some(SideMembership::Idle)
         }
     }
 }

@@ -3,10 +3,11 @@
 //! A node's lease bounds how long it may hold locks and actors without renewal. `renewal` has the
 //! protocol.
 
+mod absences;
 mod renewal;
 
 use std::any::{Any, TypeId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -15,10 +16,12 @@ use headcount_cluster::platform::executor::sleep;
 use headcount_cluster::platform::spawner::Spawner;
 use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_cluster::{Member, NodeId, Origin};
-use headcount_presence::{HomeRequires, Limits};
+use headcount_presence::Limits;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use self::absences::Absences;
 use self::renewal::LeaseState;
 pub use self::renewal::{LeaseTerm, LeaseTiming, parse_origin};
 use crate::store::Store;
@@ -31,11 +34,13 @@ pub struct Leases {
     /// Cancelled to end the waits for locks, and to make the hosts hand over their actors.
     pub leaving: CancellationToken,
     pub(crate) node_thread: Spawner,
-    pub(crate) locks: Mutex<HeldLocks>,
+    /// By value, the keys of the locks that this node holds or is acquiring.
+    pub(crate) locks: Mutex<BTreeMap<String, String>>,
     pub(crate) home_wait: Duration,
-    home_requires: HomeRequires,
     state: LeaseState,
     topology: Mutex<Arc<Topology>>,
+    absences: Mutex<Absences>,
+    reassertions: watch::Sender<()>,
     initial_origin: Origin,
     next_token: AtomicU64,
     instances: Mutex<SharedInstances>,
@@ -43,15 +48,8 @@ pub struct Leases {
 
 type SharedInstances = BTreeMap<(TypeId, String), Weak<dyn Any + Send + Sync>>;
 
-/// The locks that this node holds or is acquiring.
-#[derive(Default)]
-pub(crate) struct HeldLocks {
-    pub(crate) values: BTreeSet<String>,
-    /// Whether a task releases this node's other values.
-    pub(crate) is_watched: bool,
-}
-
 impl Leases {
+    /// Call it before the data of any peer arrives.
     pub fn new(
         me: &Member,
         zone: Option<&str>,
@@ -62,14 +60,15 @@ impl Leases {
     ) -> Self {
         Self {
             me: me.node.clone(),
+            state: LeaseState::new(timing, &store),
             store,
             leaving: CancellationToken::new(),
             node_thread,
             locks: Mutex::default(),
             home_wait: limits.home_wait,
-            home_requires: HomeRequires::Majority,
-            state: LeaseState::new(timing, HomeRequires::Majority),
             topology: Mutex::new(Arc::new(Topology::new(me, zone, &[]))),
+            absences: Mutex::default(),
+            reassertions: watch::Sender::new(()),
             initial_origin: me.origin(),
             next_token: AtomicU64::new(1),
             instances: Mutex::default(),
@@ -77,7 +76,17 @@ impl Leases {
     }
 
     pub fn set_topology(&self, topology: Topology) {
+        let mut absences = self.absences.lock();
+        if self.store.read(|view| absences.update(&topology, view)) {
+            self.reassertions.send_replace(());
+        }
         *self.topology.lock() = Arc::new(topology);
+    }
+
+    /// Changes whenever this node must write its locks and claims again, because a missing node may be
+    /// running behind a partition.
+    pub fn reassertions(&self) -> watch::Receiver<()> {
+        self.reassertions.subscribe()
     }
 
     /// The members and their zones, at most one gossip interval ago.
@@ -102,11 +111,6 @@ impl Leases {
             origin.0,
             self.next_token.fetch_add(1, Ordering::Relaxed)
         )
-    }
-
-    /// Whether [`unique_token`](Self::unique_token) has returned this in this process.
-    pub(crate) fn is_own_token(&self, token: &str) -> bool {
-        token.starts_with(&format!("{:016x}", self.initial_origin.0))
     }
 
     /// Returns this node's shared instance of `T` for `name`, creating it if needed. It lives while
@@ -145,13 +149,23 @@ impl Leases {
         !self.leaving.is_cancelled()
     }
 
-    pub fn requires_majority(&self) -> bool {
-        self.home_requires == HomeRequires::Majority
-    }
-
-    /// Ends this node's term without releasing its lease. Called when the node has stopped.
+    /// Ends this node's term without releasing its lease. Call it before the node's sockets close,
+    /// because peers then revoke the lease at once.
     pub fn close(&self) {
         self.leaving.cancel();
         self.state.close();
+    }
+
+    /// Returns a guard that calls [`close`](Self::close), also during a panic.
+    pub fn close_on_drop(self: &Arc<Self>) -> impl Sized + use<> {
+        struct Guard(Arc<Leases>);
+
+        impl Drop for Guard {
+            fn drop(&mut self) {
+                self.0.close();
+            }
+        }
+
+        Guard(Arc::clone(self))
     }
 }

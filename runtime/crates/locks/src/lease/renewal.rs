@@ -8,11 +8,10 @@
 //! The holder measures that duration by both the monotonic and the wall clock, because the monotonic
 //! clock stops while the machine is suspended.
 //!
-//! With `home_requires = "any"`, the lease of a node that has crashed is revoked at once.
+//! The lease of a node that has exited is revoked at once. A refused connection is no evidence of that.
 //!
-//! With `any`, a node also names its lease so that it is the key's home node itself, because replacing
-//! a sick home node can take longer than a lease lasts. Such a renewal counts only once a second node
-//! has it: a revocation on the next home node must fail.
+//! A generation that starts without most voters may lack the last renewals, so the observation starts
+//! again there.
 //!
 //! A *term* is a period during which a node holds its lease without interruption. Invariant: an
 //! expired term never becomes valid again. Instead, the node starts a new term and claims its
@@ -28,16 +27,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use headcount_cluster::platform::executor::{sleep, sleep_until, timeout_at};
-use headcount_cluster::primitives::rendezvous;
 use headcount_cluster::{Origin, WallClock, WallMs};
+use headcount_presence::Error;
 use headcount_presence::types::reserved_keys::{LEASE_PREFIX, TERMS_KEY};
-use headcount_presence::{Error, HomeRequires};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Leases;
+use crate::lock::reassert_locks;
+use crate::store::Store;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -48,23 +48,14 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const SEGMENTS_PER_SCAN: usize = 100;
 const SCAN_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How often a lease is renewed, and how much longer than `detection_time` it lasts.
-///
-/// When any node fails silently, renewals may stall for `detection_time`. With `any` they then wait
-/// up to two seconds for the lease of the failed home node, and with `majority` only for an election.
-const fn interval_and_margin(home_requires: HomeRequires) -> (Duration, Duration) {
-    match home_requires {
-        HomeRequires::Any => (Duration::from_millis(500), Duration::from_secs(3)),
-        HomeRequires::Majority => (Duration::from_millis(250), Duration::from_secs(1)),
-    }
-}
+const RENEW_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How much longer than `detection_time` a lease lasts. When the leader fails silently, renewals stall
+/// for `detection_time` and an election.
+const ELECTION_MARGIN: Duration = Duration::from_secs(1);
 
 /// The length of the origin at the start of a term's name, in hexadecimal digits.
 const ORIGIN_DIGITS: usize = 16;
-
-/// How many names a term is chosen from. Each other node is the home node of the chosen one with a
-/// probability of about one in this many.
-const TERM_CANDIDATES: u32 = 0x1000;
 
 /// What determines when a node's lease expires.
 pub struct LeaseTiming {
@@ -74,7 +65,6 @@ pub struct LeaseTiming {
 }
 
 pub(super) struct LeaseState {
-    renew_interval: Duration,
     duration: Duration,
     clock: Arc<dyn WallClock>,
     current: Mutex<Option<Arc<LeaseTerm>>>,
@@ -83,7 +73,9 @@ pub(super) struct LeaseState {
     /// Notified when it is asked for and there is none.
     wanted: Notify,
     acquired: Notify,
-    /// Notified when a member may have crashed.
+    /// The terms in the data file from which this process has started.
+    stored_terms: BTreeSet<String>,
+    /// Notified when a member may have exited.
     members_changed: Notify,
     started: Once,
     closed: CancellationToken,
@@ -148,11 +140,10 @@ impl LeaseTerm {
 }
 
 impl LeaseState {
-    pub(super) fn new(timing: LeaseTiming, home_requires: HomeRequires) -> Self {
-        let (renew_interval, margin) = interval_and_margin(home_requires);
+    pub(super) fn new(timing: LeaseTiming, store: &Store) -> Self {
         Self {
-            renew_interval,
-            duration: timing.detection_time + margin,
+            duration: timing.detection_time + ELECTION_MARGIN,
+            stored_terms: terms(store).into_iter().collect(),
             clock: timing.clock,
             current: Mutex::new(None),
             is_wanted: AtomicBool::new(false),
@@ -204,11 +195,11 @@ impl Leases {
             let leases = Arc::clone(self);
             self.node_thread.spawn(async move || {
                 if leases.wait_until_ready().await {
-                    let predecessors = leases.terms_of_predecessors();
-                    let tasks = futures::future::join3(
+                    let tasks = futures::future::join4(
                         leases.maintain_lease(),
                         leases.relist_lost_leases(),
-                        leases.revoke_stale_leases(&predecessors),
+                        leases.revoke_stale_leases(),
+                        reassert_locks(&leases),
                     );
                     leases.state.closed.run_until_cancelled(tasks).await;
                 }
@@ -249,7 +240,7 @@ impl Leases {
         exists
     }
 
-    /// Whether a term has ended. Asks the lease's home node, because a new lease may not have
+    /// Whether a term has ended. Asks the leader, because a new lease may not have
     /// replicated here yet.
     pub async fn has_term_ended(&self, term: &str) -> Result<bool, Error> {
         Ok(!self.is_lease_visible(term)
@@ -259,13 +250,12 @@ impl Leases {
                 .await?)
     }
 
-    /// Looks for leases of crashed nodes without waiting for the next poll.
+    /// Looks for leases of exited nodes without waiting for the next poll.
     pub fn handle_member_change(&self) {
         self.state.members_changed.notify_one();
     }
 
-    /// Ends the term, because peers take this node's new incarnation as evidence that the old one
-    /// has crashed.
+    /// Ends the term, which is named after this node's former incarnation.
     pub fn handle_reincarnation(&self) {
         if let Some(term) = &*self.state.current.lock() {
             term.end();
@@ -291,7 +281,7 @@ impl Leases {
     async fn maintain_lease(&self) {
         loop {
             let Some((term, deadline)) = self.acquire_lease().await else {
-                sleep(self.state.renew_interval).await;
+                sleep(RENEW_INTERVAL).await;
                 continue;
             };
             *self.state.current.lock() = Some(Arc::clone(&term));
@@ -317,7 +307,7 @@ impl Leases {
 
     async fn acquire_lease(&self) -> Option<(Arc<LeaseTerm>, Deadline)> {
         let origin = self.origin();
-        let name = self.new_term_name(origin);
+        let name = self.token_of(origin);
         let deadline = self.state.deadline_from_now();
         self.store.sadd(TERMS_KEY, &name).ok()?;
         let acquired = self.store.set_nx(lease_key(&name), self.encode_lease(0));
@@ -331,24 +321,12 @@ impl Leases {
         })
     }
 
-    /// Returns a unique name. The choice does not depend on the members, so it outlasts joins.
-    fn new_term_name(&self, origin: Origin) -> String {
-        let token = self.token_of(origin);
-        if self.requires_majority() {
-            return token;
-        }
-        (0..TERM_CANDIDATES)
-            .map(|suffix| format!("{token}{suffix:03x}"))
-            .max_by_key(|name| rendezvous::score(lease_key(name).as_bytes(), &self.me))
-            .expect("there are candidates")
-    }
-
     /// Renews the lease until the term expires, is revoked, or is no longer used.
     async fn renew(&self, term: &Arc<LeaseTerm>, mut deadline: Deadline) -> TermEnd {
         let mut count = 0;
         let mut used_at = Instant::now();
         loop {
-            let due = deadline.monotonic + self.state.renew_interval - self.state.duration;
+            let due = deadline.monotonic + RENEW_INTERVAL - self.state.duration;
             tokio::select! {
                 biased;
                 () = sleep_until(due) => {}
@@ -368,27 +346,14 @@ impl Leases {
             }
             count += 1;
             let next = self.state.deadline_from_now();
-            let renewal = self.renew_once(&term.name, &old, count);
-            if timeout_at(deadline.monotonic, renewal).await == Ok(true) && term.extend(next) {
+            let (key, new) = (lease_key(&term.name), self.encode_lease(count));
+            let renewal = (self.store).compare_and_set(key, Some(&old), Some(new.as_bytes()));
+            if timeout_at(deadline.monotonic, renewal).await == Ok(Ok(true)) && term.extend(next) {
                 deadline = next;
             } else {
                 sleep(RETRY_INTERVAL).await;
             }
         }
-    }
-
-    /// Replaces the lease's value. Returns whether a revocation of the old value can no longer succeed.
-    async fn renew_once(&self, term: &str, old: &[u8], count: u64) -> bool {
-        let key = lease_key(term);
-        let new = self.encode_lease(count);
-        let is_home = || self.store.read(|view| view.is_home(key.as_bytes()));
-        let was_home = is_home();
-        let renewal = (self.store).compare_and_set(&key, Some(old), Some(new.as_bytes()));
-        let is_renewed = renewal.await == Ok(true);
-        if is_renewed && !self.requires_majority() && (was_home || is_home()) {
-            self.store.replicate_to_next_home().await;
-        }
-        is_renewed
     }
 
     /// Builds a lease value. It includes the duration, because nodes may have different settings.
@@ -400,38 +365,28 @@ impl Leases {
         )
     }
 
-    fn terms(&self) -> Vec<String> {
-        let terms = self.store.smembers(TERMS_KEY).unwrap_or_default();
-        let terms = terms.iter().map(|term| String::from_utf8_lossy(term));
-        terms.map(String::from).collect()
-    }
-
-    /// The terms of earlier processes with this node's name, if they may be revoked at once. No
-    /// peer may have seen those processes end, as after a power loss. Call it before the first term.
-    fn terms_of_predecessors(&self) -> BTreeSet<String> {
-        if self.requires_majority() {
-            return BTreeSet::new();
-        }
-        let has_my_name = |term: &String| {
-            let value = self.lease_value(term);
-            value.as_deref().and_then(parse_holder) == Some(self.me.as_str())
-        };
-        self.terms().into_iter().filter(has_my_name).collect()
-    }
-
     fn origin(&self) -> Origin {
         self.store.origin()
     }
 
-    fn has_holder_crashed(&self, term: &str) -> bool {
+    /// Whether the process that held a term has certainly ended. No peer may have seen the end of this
+    /// node's predecessor, as after a power loss, but this process has its name and its directory.
+    fn has_holder_exited(&self, term: &str, value: Option<&[u8]>) -> bool {
         parse_origin(term).is_some_and(|origin| self.store.read(|view| view.has_exited(origin)))
+            || self.state.stored_terms.contains(term)
+                && value.and_then(parse_holder) == Some(self.me.as_str())
     }
 
-    async fn revoke_stale_leases(&self, predecessors: &BTreeSet<String>) {
+    async fn revoke_stale_leases(&self) {
         let mut seen: BTreeMap<String, (Option<Bytes>, Instant)> = BTreeMap::new();
+        let mut lost_writes_at = None;
         loop {
             let mut before = std::mem::take(&mut seen);
-            for term in self.terms() {
+            let latest = self.store.lost_writes_at();
+            if std::mem::replace(&mut lost_writes_at, latest) != latest {
+                before.clear();
+            }
+            for term in terms(&self.store) {
                 let value = self.lease_value(&term);
                 let same = before.remove(&term).filter(|(old, _)| *old == value);
                 seen.insert(term, same.unwrap_or_else(|| (value, Instant::now())));
@@ -443,9 +398,7 @@ impl Leases {
                     .unwrap_or(self.state.duration)
             };
             let stale = seen.iter().filter(|(term, (value, since))| {
-                since.elapsed() > duration(value)
-                    || self.has_holder_crashed(term)
-                    || predecessors.contains(*term)
+                since.elapsed() > duration(value) || self.has_holder_exited(term, value.as_deref())
             });
             join_all(stale.map(|(term, (value, _))| self.revoke_lease(term, value.clone()))).await;
             tokio::select! {
@@ -501,6 +454,12 @@ impl Leases {
     fn lease_value(&self, term: &str) -> Option<Bytes> {
         self.store.get(lease_key(term)).ok()?
     }
+}
+
+fn terms(store: &Store) -> Vec<String> {
+    let terms = store.smembers(TERMS_KEY).unwrap_or_default();
+    let terms = terms.iter().map(|term| String::from_utf8_lossy(term));
+    terms.map(String::from).collect()
 }
 
 fn lease_key(term: &str) -> String {

@@ -7,24 +7,23 @@
 //! only while its node's lease exists. An uncontended lock writes nothing to the queue.
 //!
 //! Every attempt and release runs on the node's thread, which [grants](grant) the lock to its caller.
-//!
-//! With `any`, an acquisition whose reply is lost in a partition can run on both sides. The holder
-//! releases its own side's copy, and the heal brings back the other. So a node that has used locks
-//! watches them, and releases each of its values that no [`Lock`] holds.
 
 mod grant;
+mod holder;
 mod waiters;
 
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::platform::executor::{sleep, timeout};
 use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
 use headcount_presence::types::reserved_keys::{LOCK_PREFIX, LOCK_QUEUE_PREFIX};
-use headcount_presence::{Error, TryAgain, Watch, WatchEvent};
+use headcount_presence::{Error, TryAgain};
 
 use self::grant::Caller;
+pub(crate) use self::holder::reassert_locks;
+use self::holder::term_of;
 use self::waiters::Waiters;
 use crate::lease::{LeaseTerm, Leases};
 use crate::wait_queue::WaitQueue;
@@ -32,23 +31,18 @@ use crate::wait_queue::WaitQueue;
 /// How long an attempt with an unknown outcome may still turn out to have acquired the lock.
 const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// With `any`, how long a release waits for the home node before it becomes an ordinary write.
-const RELEASE_TIMEOUT: Duration = Duration::from_millis(250);
-
 /// How long a caller waits for its node's lease before it joins the queue without one.
 const LEASE_WAIT: Duration = Duration::from_millis(250);
 
-/// How many changes to locks are queued. Beyond it, the node scans all its keys for locks.
-const MAX_QUEUED_CHANGES: usize = 65_536;
-
 /// A cluster-wide lock, held until this value is dropped or the node is gone.
 ///
-/// A node that cannot renew its lease, for example because it is paused, loses its locks. That
-/// takes at most `detection_time` plus one second with `home_requires = "majority"`, and plus three
-/// with `"any"`. Check [`is_held`](Self::is_held) before each step that needs the lock.
+/// A node that exits loses its locks at once. One that cannot renew its lease, for example because it
+/// is paused, loses them within `detection_time` plus one second. Check [`is_held`](Self::is_held)
+/// before each step that needs the lock.
 ///
-/// In a partition with `"majority"`, only the side with most voters holds locks. With `"any"`, each
-/// side renews its own leases, so a lock can have a holder on each side until the partition heals.
+/// In a partition, only the side with the leader holds locks. If another side proceeds too, as after
+/// `FORGET` or with `home_requires = "any"`, a lock can have a holder on each. When the partition
+/// heals, the holder on the side that has proceeded loses it.
 ///
 /// # Examples
 /// Only one caller in the cluster holds a lock at a time:
@@ -80,7 +74,7 @@ pub struct Lock {
     term: Arc<LeaseTerm>,
     key: String,
     value: String,
-    /// Whether the home node has reported the outcome of the attempt.
+    /// Whether the leader has reported the outcome of the attempt.
     is_outcome_known: bool,
 }
 
@@ -111,8 +105,7 @@ impl Lock {
         name: &str,
     ) -> Result<Option<Self>, Error> {
         loop {
-            let term = timeout(leases.home_wait, leases.wait_for_term()).await;
-            let term = term.unwrap_or(Err(Error::TryAgain(TryAgain::NoAnswer)))?;
+            let term = term_or_refusal(leases).await?;
             if !seems_free(leases, name) {
                 return Ok(None);
             }
@@ -151,20 +144,16 @@ impl Lock {
         name: &str,
     ) -> Result<Option<Self>, Error> {
         let key = lock_key(name);
-        let old = leases.store.get(&key)?;
-        if let Some(old) = &old
-            && !leases.has_term_ended(term_of(old)).await?
+        let (old, held_by) =
+            (leases.store).read(|view| (view.get(key.as_bytes()), holder::current(view, &key)));
+        let old = old?;
+        if let Some(held_by) = &held_by
+            && !leases.has_term_ended(term_of(held_by)).await?
         {
             return Ok(None);
         }
-        let value = format!(
-            "{} {} {}",
-            term.name,
-            leases.unique_token(),
-            leases.me.as_str()
-        );
-        watch_for_orphans(leases);
-        leases.locks.lock().values.insert(value.clone());
+        let value = holder::new_value(leases, &term);
+        leases.locks.lock().insert(value.clone(), key.clone());
         // Create the guard first, so that it releases the lock if the caller cancels this future.
         let mut lock = Self {
             leases: Arc::clone(leases),
@@ -179,17 +168,6 @@ impl Lock {
             .await?;
         lock.is_outcome_known = true;
         Ok((is_acquired && lock.is_held()).then_some(lock))
-    }
-
-    /// Like a drop, but with `any` by an ordinary write, which shares its packets with the holder's
-    /// last ones. A node may then see the release before the home node does, and fail one attempt.
-    #[doc(hidden)]
-    pub fn release_locally(self) {
-        let store = &self.leases.store;
-        if !self.leases.requires_majority() {
-            // After a failure, the drop tries again.
-            drop(store.write(|it| it.del_if_equal(self.key.as_bytes(), self.value.as_bytes())));
-        }
     }
 
     /// Whether this node still holds the lock.
@@ -213,7 +191,7 @@ impl Drop for Lock {
             std::mem::take(&mut self.key),
             std::mem::take(&mut self.value),
         );
-        leases.locks.lock().values.remove(&value);
+        leases.locks.lock().remove(&value);
         let is_outcome_known = self.is_outcome_known;
         self.leases.node_thread.spawn(async move || {
             let mut backoff = RETRY_BACKOFF;
@@ -225,66 +203,8 @@ impl Drop for Lock {
                 };
                 let _ = timeout(LATE_OUTCOME_TIMEOUT, visible).await;
             }
-            release(&leases, &key, &value).await;
+            holder::replace(&leases, &key, &value, None).await;
         });
-    }
-}
-
-async fn release(leases: &Leases, key: &str, value: &str) {
-    let store = &leases.store;
-    let mut backoff = RETRY_BACKOFF;
-    while has_value(leases, key, value) {
-        let on_home = store.compare_and_set(key, Some(value.as_bytes()), None);
-        let outcome = if leases.requires_majority() {
-            on_home.await.map(drop)
-        } else {
-            // This node may keep its lease although it cannot reach the lock's home node. Peers relay
-            // an ordinary deletion, which removes no value that this node has not seen.
-            drop(timeout(RELEASE_TIMEOUT, on_home).await);
-            store.write(|writer| writer.del_if_equal(key.as_bytes(), value.as_bytes()))
-        };
-        if outcome.is_ok() {
-            return;
-        }
-        sleep(backoff.next_span()).await;
-    }
-}
-
-/// Starts [`release_orphans`] once. Beyond `max_watches`, the next acquisition tries again.
-fn watch_for_orphans(leases: &Arc<Leases>) {
-    let (mut locks, prefix) = (leases.locks.lock(), LOCK_PREFIX.as_bytes());
-    if !locks.is_watched
-        && !leases.requires_majority()
-        && let Ok(watch) = (leases.store).watch_prefix_with_queue(prefix, MAX_QUEUED_CHANGES)
-    {
-        locks.is_watched = true;
-        let weak = Arc::downgrade(leases);
-        (leases.node_thread).spawn(async move || release_orphans(weak, watch).await);
-    }
-}
-
-/// Releases each value of this node that appears although no [`Lock`] holds it.
-async fn release_orphans(leases: Weak<Leases>, mut watch: Watch) {
-    while let Some(event) = watch.recv().await
-        && let Some(leases) = leases.upgrade()
-    {
-        let changes = match event {
-            WatchEvent::Change(change) => vec![change],
-            _ => watch.current().unwrap_or_default(),
-        };
-        for change in changes {
-            let [key, value] = [change.key, change.new.unwrap_or_default()]
-                .map(|it| String::from_utf8_lossy(&it).into_owned());
-            if value
-                .split(' ')
-                .nth(1)
-                .is_some_and(|it| leases.is_own_token(it))
-                && !leases.locks.lock().values.contains(&value)
-            {
-                let owner = Arc::clone(&leases);
-                (leases.node_thread).spawn(async move || release(&owner, &key, &value).await);
-            }
-        }
     }
 }
 
@@ -294,6 +214,20 @@ impl fmt::Debug for Lock {
             .field("key", &self.key)
             .finish_non_exhaustive()
     }
+}
+
+/// Waits for this node's lease for at most `home_wait`, and not at all while there can be no leader.
+async fn term_or_refusal(leases: &Arc<Leases>) -> Result<Arc<LeaseTerm>, Error> {
+    let waiting = async {
+        loop {
+            leases.store.read(|view| view.check_majority())?;
+            if let Ok(term) = timeout(LEASE_WAIT, leases.wait_for_term()).await {
+                return term;
+            }
+        }
+    };
+    let term = timeout(leases.home_wait, waiting).await;
+    term.unwrap_or(Err(Error::TryAgain(TryAgain::NoAnswer)))
 }
 
 /// Returns the outcome of an attempt, or `None` if the caller should keep waiting.
@@ -314,19 +248,12 @@ fn queue_key(name: &str) -> String {
 
 /// Whether the local replica shows no holder with a lease.
 fn seems_free(leases: &Leases, name: &str) -> bool {
-    let value = leases.store.get(lock_key(name)).ok().flatten();
+    let key = lock_key(name);
+    let value = leases.store.read(|view| holder::current(view, &key));
     value.is_none_or(|value| !leases.is_lease_visible(term_of(&value)))
 }
 
-/// The holder's term in a lock's value.
-fn term_of(value: &[u8]) -> &str {
-    let value = str::from_utf8(value).unwrap_or_default();
-    value.split(' ').next().unwrap_or_default()
-}
-
 fn has_value(leases: &Leases, key: &str, value: &str) -> bool {
-    leases
-        .store
-        .get(key)
-        .is_ok_and(|stored| stored.is_some_and(|stored| stored == value))
+    let held_by = leases.store.read(|view| holder::current(view, key));
+    held_by.is_some_and(|it| it == value)
 }

@@ -100,7 +100,7 @@ impl Waiters {
             } else if let Some(term) = leases.term() {
                 let attempt = Lock::take_if_free(leases, term, &self.name).await;
                 if matches!(attempt, Ok(None)) && seems_free(leases, &self.name) {
-                    // The release is on its way to the home node, and its arrival wakes nobody here.
+                    // The release is on its way to the leader, and its arrival wakes nobody here.
                     let _ = timeout(backoff.next_span(), wakeups.wait()).await;
                     continue;
                 }

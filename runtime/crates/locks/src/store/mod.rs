@@ -100,8 +100,9 @@ impl Store {
         is_closed() -> bool;
         is_ready() -> bool;
         running_nodes() -> BTreeSet<NodeId>;
-        may_be_cut_off() -> bool;
-        is_outnumbered() -> bool;
+        lacks_majority() -> bool;
+        lost_writes_at() -> Option<WallMs>;
+        proceeded_at() -> Option<WallMs>;
         has_room() -> bool;
         merged_peers() -> BTreeSet<Origin>;
         has_merged_all_peers() -> bool;
@@ -212,25 +213,10 @@ impl Store {
         self.0.shared().confirm_replication().await
     }
 
-    /// Asks the peers to confirm what this node has written, or home nodes have for it. A peer that
+    /// Asks the peers to confirm what this node has written, or the leader has for it. A peer that
     /// does not becomes overdue.
     pub fn request_acks(&self) {
         self.0.batch(|batch, _| batch.mark_writes());
-    }
-
-    /// Waits until any node that replaces this one as a home node will have its writes so far.
-    pub async fn replicate_to_next_home(&self) {
-        /// A change of the view does not always wake the wait. After the first interval, all peers are asked.
-        const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
-
-        let shared = self.0.shared();
-        let seq = shared.read(|state, _| state.last_seq());
-        shared.request_one_ack();
-        let wait = || shared.wait_until(RECHECK_INTERVAL, |it| it.is_known_to_next_home(seq));
-        if !wait().await {
-            shared.request_acks();
-            while !wait().await {}
-        }
     }
 
     /// Waits for about 100 ms, without a timer of its own.

@@ -69,13 +69,16 @@ impl<'a> View<'a> {
         linked_peers() -> Vec<Origin>;
         is_linked(node: &NodeId) -> Option<bool>;
         has_exited(origin: Origin) -> bool;
-        seems_crashed(origin: Origin) -> bool;
         may_be_rejoining(node: &NodeId) -> bool;
-        sees_majority() -> bool;
-        may_be_cut_off() -> bool;
-        is_outnumbered() -> bool;
         merged_peers() -> BTreeSet<Origin>;
         has_merged_all_peers() -> bool;
+
+        // Consensus
+        is_leader() -> bool;
+        lacks_majority() -> bool;
+        check_majority() -> Result<(), Error>;
+        lost_writes_at() -> Option<WallMs>;
+        proceeded_at() -> Option<WallMs>;
 
         // Data files
         has_persistence() -> bool;
@@ -85,7 +88,6 @@ impl<'a> View<'a> {
         disk_lag() -> Duration;
 
         // Keys and topics
-        is_home(key: &[u8]) -> bool;
         has_concurrent_values(key: &[u8]) -> bool;
         conflicting_values(key: &[u8], field: Option<&[u8]>) -> Vec<Bytes>;
         has_award_keys() -> bool;
@@ -134,14 +136,6 @@ impl<'a> Writer<'a> {
 
     pub fn hdel(&mut self, key: &[u8], field: &[u8]) -> Result<(), Error> {
         self.batch.hdel(key, &[field]).map(drop)
-    }
-
-    /// Deletes a string if it has this value in the local replica.
-    pub fn del_if_equal(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        if self.view().get(key)?.as_deref() == Some(value) {
-            self.batch.del(&[key])?;
-        }
-        Ok(())
     }
 
     pub fn setex(&mut self, key: &[u8], value: &[u8], seconds: i64) -> Result<(), Error> {

@@ -52,14 +52,7 @@ const PERSISTENT_NODES_KEY = "headcount:disks";
 
 type Definition = Pick<
   RoomSettings,
-  | "capacity"
-  | "backupNodes"
-  | "earlyTakeover"
-  | "snapshotVersion"
-  | "handoverTimeout"
-  | "hookTimeout"
-  | "moveAfterStall"
-  | "isLobby"
+  "capacity" | "backupNodes" | "snapshotVersion" | "handoverTimeout" | "hookTimeout" | "moveAfterStall" | "isLobby"
 >;
 
 export interface HostOptions {
@@ -151,13 +144,13 @@ export class Host implements DurableRooms, RoomOwner {
   #host(name: string): Promise<RoomHost> {
     const begin = async (): Promise<RoomHost> => {
       const host = this.#nativeHost(name);
-      const { capacity, backupNodes, earlyTakeover, snapshotVersion, handoverTimeout, hookTimeout, moveAfterStall } =
-        this.#options.definitions().get(name) as Definition;
+      const { capacity, backupNodes, snapshotVersion, handoverTimeout, hookTimeout, moveAfterStall } = this.#options
+        .definitions()
+        .get(name) as Definition;
       if (this.#isDraining) host.drain().catch(() => undefined);
       await host.host({
         capacity,
         backupNodes,
-        earlyTakeover,
         snapshotVersion,
         moveAfterStall,
         moveTimeout: handoverTimeout + hookTimeout + UNLOAD_TIMEOUT_MS + MOVE_MARGIN_MS,

@@ -40,7 +40,6 @@ export interface RoomSettings extends AdapterOptions, LossOptions {
   hookTimeout: number;
   capacity: number | undefined;
   backupNodes: number;
-  earlyTakeover: boolean;
   snapshotVersion: number;
   rebalance: boolean;
   moveAfterStall: number | undefined;

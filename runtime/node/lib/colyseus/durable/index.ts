@@ -75,11 +75,6 @@ export interface DurableOptions {
    */
   leaveOnDrop?: boolean;
   /**
-   * With `homeRequires: "majority"`, whether a room resumes as soon as its process seems to have crashed, instead of about four seconds later.
-   * Behind a firewall that rejects, the old room runs on for at most that long, but `saveRoom` confirms nothing there. Default false.
-   */
-  earlyTakeover?: boolean;
-  /**
    * The version of the room's state. Raise it with each new field, so that no room returns to an older process, which
    * would drop it. Default 0.
    *
@@ -191,8 +186,8 @@ let restoring: Restoration | undefined;
  * ## Moves
  *
  * A room runs only while its process holds its lease, and moves only to a process that defines its name as durable. If
- * its process is paused or its machine fails, it is restored after `detectionTime` plus 3 s, or plus 1 s with
- * `homeRequires: "majority"`. Matchmaking requests wait up to 10 s for a moving room.
+ * its process is killed, it is restored within a second, and if that is paused or its machine fails, after
+ * `detectionTime` plus 1 s. Matchmaking requests wait up to 10 s for a moving room.
  *
  * After all processes have stopped at once, each waits up to a minute for missing persistent nodes, whose snapshots may
  * be newer. Meanwhile, `joinOrCreate` skips its rooms, and `joinById` and `client.reconnect` fail.
@@ -246,8 +241,7 @@ export function durable<Class extends abstract new (...args: never[]) => object>
 }
 
 /**
- * Takes a snapshot of a durable room, at most one every 25 ms, and resolves once all reachable nodes have it, or with
- * `homeRequires: "majority"` once the Raft log has it.
+ * Takes a snapshot of a durable room, at most one every 25 ms, and resolves once the Raft log has it.
  *
  * ```js
  * this.state.gold += amount;
@@ -255,9 +249,8 @@ export function durable<Class extends abstract new (...args: never[]) => object>
  * client.send("deposited", amount);
  * ```
  *
- * Rejects with the outcome `"unconfirmed"` after 500 ms: for example during an election, on the smaller side of a
- * partition, or without `majority` while a silent node is not yet down. Rejects with `CLOSED` if the room is not
- * running here. Neither error rolls the state back.
+ * Rejects with the outcome `"unconfirmed"` after 500 ms: for example during an election, or on the side of a
+ * partition that has no leader. Rejects with `CLOSED` if the room is not running here. Neither error rolls the state back.
  */
 export async function saveRoom(room: object): Promise<void> {
   if (!(DURABLE in room.constructor))
@@ -377,7 +370,6 @@ function checkOptions(options: DurableOptions | undefined): Options {
     ignore = [],
     capacity = Infinity,
     backupNodes = 2,
-    earlyTakeover = false,
     snapshotVersion = 0,
     rebalance = true,
     moveAfterStall,
@@ -387,7 +379,7 @@ function checkOptions(options: DurableOptions | undefined): Options {
   if (unknown !== undefined)
     throw createError(
       "BADOPTION",
-      `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, hookTimeout, leaveOnDrop, fields, ignore, capacity, backupNodes, earlyTakeover, snapshotVersion, rebalance and moveAfterStall`,
+      `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, hookTimeout, leaveOnDrop, fields, ignore, capacity, backupNodes, snapshotVersion, rebalance and moveAfterStall`,
     );
   if (typeof (matchMaker as Partial<MatchMaker> | undefined)?.handleCreateRoom !== "function") {
     throw createError(
@@ -418,7 +410,7 @@ function checkOptions(options: DurableOptions | undefined): Options {
     refuse("snapshotVersion", `an integer from 0, not ${JSON.stringify(snapshotVersion)}`);
   if (backupNodes !== Infinity && !(Number.isInteger(backupNodes) && backupNodes >= 1))
     refuse("backupNodes", `at least 1, or Infinity, not ${JSON.stringify(backupNodes)}`);
-  for (const [name, value] of Object.entries({ earlyTakeover, rebalance, leaveOnDrop }))
+  for (const [name, value] of Object.entries({ rebalance, leaveOnDrop }))
     if (value !== undefined && typeof value !== "boolean") refuse(name, "true or false");
   if (moveAfterStall !== undefined && !(Number.isSafeInteger(moveAfterStall) && moveAfterStall >= MIN_STALL_MS))
     refuse("moveAfterStall", `at least ${String(MIN_STALL_MS)} milliseconds, not ${JSON.stringify(moveAfterStall)}`);
@@ -429,7 +421,6 @@ function checkOptions(options: DurableOptions | undefined): Options {
     ignore,
     capacity: capacity === Infinity ? undefined : capacity,
     backupNodes: Math.min(backupNodes, MAX_CAPACITY),
-    earlyTakeover,
     snapshotVersion,
     rebalance,
     leaveOnDrop,

@@ -368,11 +368,11 @@ describe("durable rooms", { concurrency: 3 }, () => {
     },
   );
 
-  const early = { homeRequires: "majority", settings: { earlyTakeover: true, saveInterval: 60_000 } };
+  const rareSaves = { settings: { saveInterval: 60_000 } };
   scenario(
     current,
-    "with earlyTakeover, a room resumes with its confirmed saves before the lease has expired",
-    early,
+    "after a kill of the leader, a room resumes with its confirmed saves",
+    rareSaves,
     async (cluster) => {
       cluster.prepare(3);
       const [leader, second] = [await cluster.start(), await cluster.start(), await cluster.start()];
@@ -384,7 +384,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
       const { term } = await claimOf(leader, roomId);
       await cluster.kill(leader);
       assert.equal((await cluster.room(roomId)).state.players[bot.id].score, 1);
-      assert.ok(await second.ask("data", "get", `headcount:lease:1:${term}`));
+      await until(async () => !(await second.ask("data", "get", `headcount:lease:1:${term}`)));
       await cluster.converge([bot]);
     },
   );

@@ -1,7 +1,7 @@
 //! Hosts that come, go and fail.
 
 mod deploys;
-mod early_takeover;
+mod exits;
 mod failover;
 mod heals;
 mod leases;

@@ -106,7 +106,12 @@ impl ActorRouter {
                 sleep_until(retry_at).await;
             }
             if retry_at.max(Instant::now()) + RETRY_MARGIN >= deadline {
-                let outage = || describe_outage(&self.kind, id).map(|it| not_reached(id, it));
+                let refusal = self.kind.services.store.read(|view| view.check_majority());
+                let refusal = refusal.err().map(|it| it.to_string());
+                let outage = || {
+                    let reason = refusal.or_else(|| describe_outage(&self.kind, id));
+                    reason.map(|it| not_reached(id, it))
+                };
                 return Err(unknown.or_else(outage).unwrap_or(error));
             }
         }
@@ -136,7 +141,7 @@ impl ActorRouter {
         if let Some(claim) = self.kind.claim(id)? {
             return Ok(claim);
         }
-        // The actor may just have been created, so ask the home node. Boxed to keep this rare path
+        // The actor may just have been created, so ask the leader. Boxed to keep this rare path
         // out of every call's future.
         Err(
             match Box::pin(timeout_at(deadline, self.kind.swap_claim(id, None, None))).await {

@@ -181,7 +181,7 @@ impl Migration {
                 epoch: (existing.as_ref())
                     .map_or(marked.epoch, |it| marked.epoch.max(it.epoch + 1)),
                 creation_id: marked.birth.as_str().into(),
-                is_minority: kind.services.is_in_minority(),
+                is_doubtful: false,
             };
             kind.write_final_snapshot(&claim, &room::with_header(0, &snapshot))?;
             if !kind.swap_claim(id, existing.as_ref(), Some(&claim)).await? {
@@ -215,7 +215,7 @@ impl Migration {
     fn sweep(&self, earlier: &BTreeSet<String>) -> Result<BTreeSet<String>, Error> {
         let services = &self.kind.services;
         let mut unclaimed = BTreeSet::new();
-        if services.is_in_minority() || services.is_missing_files() {
+        if services.store.lacks_majority() || services.is_missing_files() {
             return Ok(unclaimed);
         }
         for member in services.store.smembers(OLD_INDEX_KEY)? {

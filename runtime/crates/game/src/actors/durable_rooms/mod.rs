@@ -58,7 +58,6 @@ pub struct RoomOptions {
     pub capacity: Option<usize>,
     pub handover_timeout: Duration,
     pub backup_nodes: Option<usize>,
-    pub early_takeover: bool,
     pub version: u32,
 }
 
@@ -141,7 +140,6 @@ impl DurableRooms {
         });
         runner.thread = Some(services.threads.for_node());
         runner.retry_unreadable_after = Some(RESTORE_RETRY_INTERVAL);
-        runner.allows_early_takeover = options.early_takeover;
         runner.version = options.version;
         self.version.store(options.version, Ordering::Relaxed);
         let options = HostOptions {

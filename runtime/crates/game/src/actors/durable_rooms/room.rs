@@ -163,8 +163,7 @@ impl DurableRoom {
                 let saved = Arc::clone(&cell);
                 let confirming = Box::pin(async move { saved.confirm_save().await });
                 let confirming = cell.kind.services.threads.node.execute(confirming);
-                // Unlike `save_and_wait`, this succeeds with exactly half of the nodes.
-                return is_sent && confirming.await == Some(Ok(())) && !store.is_outnumbered();
+                return is_sent && confirming.await == Some(Ok(()));
             }
             let mut backoff = RETRY_BACKOFF;
             while cell.can_act() && !cell.is_backed_up(sequence) {

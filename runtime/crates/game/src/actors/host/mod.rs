@@ -8,13 +8,11 @@
 //!
 //! - `dispatch`: dispatches incoming calls; `placement`: reconciles one actor
 //! - `restore`: waits for missing copies; `sleep`: stops idle actors and wakes them
-//! - `early_takeover`: takes over before a crashed host's lease has expired
-//! - `partitions`: keeps the actors of the larger side when a partition heals
+//! - `partitions`: keeps one instance of each actor when two sides of a partition have run it
 //! - `rebalance`: evens out the load; `sweep`: deletes what a crash left behind
 //! - `stall`: gives up actors whose code is not responding; `runner`: the actors' type
 
 mod dispatch;
-mod early_takeover;
 mod partitions;
 mod placement;
 mod rebalance;
@@ -57,6 +55,7 @@ use super::context::HostData;
 use super::instance::actix_check;
 use super::instance::cell::{ActorCells, DesiredState};
 use super::placement::cold_start::ColdStart;
+use super::placement::epochs;
 use super::placement::host_status::{HostStatus, Hosts};
 use super::placement::kind::ActorKind;
 use headcount_rpc::{ServeError, Serving};
@@ -118,8 +117,6 @@ struct ActorHost {
     /// The number of claims being made for actors that are not here yet.
     claims_in_flight: Cell<usize>,
     moves: RefCell<BTreeMap<Arc<str>, PlannedMove>>,
-    /// The ended actors whose claims are kept because of a partition.
-    lingering: RefCell<BTreeSet<Arc<str>>>,
     /// The actors that run here although they belong to another region.
     displaced: RefCell<BTreeSet<Arc<str>>>,
     sleepers: RefCell<Sleepers>,
@@ -135,7 +132,6 @@ struct ActorHost {
     cold_start: ColdStart,
     /// The last actor that could not be restored, so that further attempts are not logged.
     last_unreadable: parking_lot::Mutex<Option<Arc<str>>>,
-    in_minority_at: Cell<Option<Instant>>,
 }
 
 /// The ids to reconcile, each with the time since which it has been pending.
@@ -247,6 +243,7 @@ async fn spawn_host(
             session: kind.services.store.session(),
             last_unreadable: parking_lot::Mutex::default(),
             cold_start: ColdStart::begin(&kind.services, || kind.claim_terms()),
+            partitions: RefCell::new(Partitions::new(&kind.services)),
             kind,
             cells,
             data,
@@ -260,16 +257,13 @@ async fn spawn_host(
             hosts: RefCell::default(),
             claims_in_flight: Cell::default(),
             moves: RefCell::default(),
-            lingering: RefCell::default(),
             displaced: RefCell::default(),
             sleepers: RefCell::default(),
-            partitions: RefCell::default(),
             missing_copies: RefCell::default(),
             failed_at: Cell::default(),
             sweep: RefCell::default(),
             exits: exit,
             live_terms: RefCell::default(),
-            in_minority_at: Cell::default(),
         };
         host.cells.is_hosted.store(true, Ordering::Relaxed);
         tokio::select! {
@@ -278,7 +272,6 @@ async fn spawn_host(
             () = sender.run() => {}
             () = host.run(Inputs { claims, leases, creations, exits }) => {}
         }
-        host.prune_announcements(true);
         host.cells.is_hosted.store(false, Ordering::Relaxed);
         host.cells.unreadable.lock().clear();
         host.kind.counters().unreadable.store(0, Ordering::Relaxed);
@@ -332,7 +325,6 @@ impl ActorHost {
                 biased;
                 _ = ticks.tick() => {
                     pending.append(&mut retry);
-                    self.in_minority_at.update(|at| self.is_in_minority().then(Instant::now).or(at));
                     if self.refresh_terms(&mut term) || self.cold_start.update(&self.kind.services) {
                         self.mark_pending(None, &mut claims, &mut pending);
                         self.schedule_sweep();
@@ -342,8 +334,9 @@ impl ActorHost {
                         self.rebalance(&mut rebalance_cursor);
                         self.evacuate_if_due();
                         self.passivate_idle_actors();
-                        self.prune_announcements(false);
                         self.check_for_partition(&mut pending);
+                        // After an error, the next round tries again.
+                        drop(epochs::record_lost_writes(&self.kind));
                         if self.check_for_heal() {
                             self.mark_pending(None, &mut claims, &mut pending);
                         }
@@ -355,7 +348,6 @@ impl ActorHost {
                             self.schedule_sweep();
                         }
                     }
-                    self.announce_early_takeover();
                     self.report_status();
                     self.sweep_if_due();
                 }
@@ -392,8 +384,7 @@ impl ActorHost {
 
     fn status(&self) -> HostStatus {
         HostStatus {
-            actors: self.cells.by_id.read().len() + self.claims_in_flight.get()
-                - self.lingering.borrow().len(),
+            actors: self.cells.by_id.read().len() + self.claims_in_flight.get(),
             capacity: self.options.capacity,
             is_draining: self.drain.is_cancelled() || self.stop.is_cancelled(),
             unreadable: self.cells.unreadable.lock().len(),
@@ -440,7 +431,7 @@ impl ActorHost {
             .is_some_and(|own| before.is_none_or(|before| before.name != own.name));
         self.live_terms
             .borrow_mut()
-            .extract_if(.., |term| !self.is_term_running(term))
+            .extract_if(.., |term| !self.kind.services.is_lease_visible(term))
             .count()
             > 0
             || is_new

@@ -1,15 +1,16 @@
-//! Partitions with `home_requires = "any"`, in which each side restores the actors of the others.
+//! Split brains: a side that proceeds without a majority restores the actors of the other.
 //!
-//! The other side's claim would simply replace that of an actor that has kept running here. So when
-//! a node goes missing, a host *renews* its claims. The heal then shows a
+//! Its claim would simply replace that of an actor that has kept running here. So when a node goes
+//! missing, a host *renews* its claims. The heal then shows a
 //! [conflict](crate::actors::placement::conflicts), which needs nothing from this host's memory to be resolved.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount_cluster::{NodeId, Origin};
+use headcount_cluster::Origin;
 use headcount_presence::types::reserved_keys::{CLAIM_PREFIX, SAVED_PREFIX};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::placement::ReconcileResult;
@@ -17,17 +18,11 @@ use super::{ActorHost, PendingIds};
 use crate::actors::backups::fetch::salvage;
 use crate::actors::instance::cell::ActorCell;
 use crate::actors::instance::failed::FailureRecord;
-use crate::actors::placement::conflicts::{Conflict, Tally};
+use crate::actors::placement::conflicts::Conflict;
+use crate::actors::placement::epochs;
 use crate::actors::placement::placement_record::PlacementClaim;
 use crate::actors::snapshots::discarded;
-
-/// How long after a silent failure the claims are renewed. By then a node that is cut off has marked
-/// all others Down, and renews nothing.
-const RENEWAL_DELAY: Duration = Duration::from_secs(1);
-
-/// The same for a node that has stopped, which is usually back before. If it restarts behind a
-/// partition, its cold start takes longer than this.
-const RENEWAL_DELAY_AFTER_STOP: Duration = Duration::from_secs(30);
+use crate::services::NodeServices;
 
 /// How long other hosts leave a conflict to those that are involved in it.
 const RESOLVER_WAIT: Duration = Duration::from_secs(5);
@@ -35,12 +30,8 @@ const RESOLVER_WAIT: Duration = Duration::from_secs(5);
 /// After this time, a conflict is decided without the nodes that have not voted.
 const VOTE_DEADLINE: Duration = Duration::from_secs(15);
 
-#[derive(Default)]
 pub(super) struct Partitions {
-    /// The peers that were Up at the last check.
-    present: BTreeSet<NodeId>,
-    /// The missing nodes for which the claims have yet to be renewed, and when that is due.
-    missing: BTreeMap<NodeId, Instant>,
+    reassertions: watch::Receiver<()>,
     /// The actors whose claims have yet to be renewed.
     pub(super) unrenewed: BTreeSet<Arc<str>>,
     /// When each unresolved conflict was found.
@@ -49,39 +40,25 @@ pub(super) struct Partitions {
     merged: BTreeSet<Origin>,
 }
 
+impl Partitions {
+    pub(super) fn new(services: &NodeServices) -> Self {
+        Self {
+            reassertions: services.reassertions(),
+            unrenewed: BTreeSet::new(),
+            conflicts: BTreeMap::new(),
+            merged: BTreeSet::new(),
+        }
+    }
+}
+
 impl ActorHost {
     /// Marks all local actors for renewal if a node may be running on the other side of a partition.
     pub(super) fn check_for_partition(&self, pending: &mut PendingIds) {
-        let services = &self.kind.services;
-        if services.requires_majority() {
-            return;
-        }
-        let (topology, now) = (services.topology(), Instant::now());
-        let Partitions {
-            present,
-            missing,
-            unrenewed,
-            ..
-        } = &mut *self.partitions.borrow_mut();
-        services.store.read(|view| {
-            let up = topology.peers.iter().filter(|(_, peer)| peer.is_up);
-            let up = up.map(|(node, _)| node.clone());
-            for node in std::mem::replace(present, up.collect()) {
-                let delay = match topology.peers.get(&node) {
-                    Some(peer) if !view.has_exited(peer.origin) => RENEWAL_DELAY,
-                    // A node that has left may still have its file, although that is no longer registered.
-                    None if !view.has_persistence() => continue,
-                    // A firewall can look like a crash.
-                    Some(_) | None => RENEWAL_DELAY_AFTER_STOP.min(view.limits().grace / 2),
-                };
-                missing.insert(node, now + delay);
-            }
-        });
-        missing.retain(|node, _| !present.contains(node));
-        if missing.values().any(|at| *at <= now) && !services.store.may_be_cut_off() {
-            missing.clear();
-            *unrenewed = self.cells.by_id.read().keys().cloned().collect();
-            pending.extend(unrenewed.iter().map(|id| (Arc::clone(id), now)));
+        let partitions = &mut *self.partitions.borrow_mut();
+        if partitions.reassertions.borrow_and_update().has_changed() {
+            partitions.unrenewed = self.cells.by_id.read().keys().cloned().collect();
+            let ids = partitions.unrenewed.iter();
+            pending.extend(ids.map(|id| (Arc::clone(id), Instant::now())));
         }
     }
 
@@ -159,10 +136,8 @@ impl ActorHost {
             losers.push((loser, salvage(&self.kind, loser, stored).await));
         }
         if self.adopt_winner(id, &conflict, tally.winner).await? {
-            let Tally { votes, voters, .. } = tally;
-            let reason = format!("{votes} of {voters} nodes had the state from {host}");
             for (loser, snapshot) in losers {
-                discarded::keep(&self.kind, id, loser, &snapshot, &reason);
+                discarded::keep(&self.kind, id, loser, &snapshot, &tally.reason);
             }
         }
         // The next attempt finds an ordinary claim.
@@ -187,9 +162,8 @@ impl ActorHost {
             .iter()
             .map(|it| kind.highest_epoch(it))
             .fold(0, u64::max);
-        let mut new = self.new_claim(&term, self.epoch_after(highest), winner.creation_id.clone());
-        // If only minorities have restored the actor, its original instance still outranks them.
-        new.is_minority = conflict.claims.iter().all(|it| it.is_minority);
+        let epoch = epochs::after(highest.max(epochs::highest(kind, id)));
+        let new = self.new_claim(&term, epoch, winner.creation_id.clone());
         let cell = self
             .cells
             .get(id)

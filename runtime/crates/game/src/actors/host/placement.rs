@@ -1,7 +1,7 @@
 //! Actor placement and failover: reconciles one actor with its *claim*, the replicated record of
 //! which node runs it.
 //!
-//! Invariant: an actor starts or resumes only after the home node of the claim's key has accepted a
+//! Invariant: an actor starts or resumes only after the leader has accepted a
 //! claim that names this node's current *term* (the period for which the node has held its lease
 //! without interruption). A claim update with an unknown outcome is therefore safe. If the update
 //! takes effect later, the host finds a claim that names its term but has no running actor, and
@@ -22,7 +22,6 @@ use super::ActorHost;
 use super::dispatch::CreateRequest;
 use super::rebalance::MoveTarget;
 use crate::actors::ActorError;
-use crate::actors::backups::fetch::salvage;
 use crate::actors::calls::wire::{CallStatus, EventHeader};
 use crate::actors::instance::cell::{
     ActorCell, DesiredState, ExitReason, Rejection, UnreadableSnapshot,
@@ -43,9 +42,6 @@ const PREFERRED_HOST_WAIT: Duration = Duration::from_secs(2);
 
 /// How long a restarted host waits for another to take over the actors of its former process.
 const RESTARTED_HOST_WAIT: Duration = Duration::from_millis(500);
-
-/// How long hosts may need to see each other's claims after a partition heals.
-pub(super) const HEAL_WINDOW: Duration = Duration::from_secs(30);
 
 /// Whether reconciliation is complete. Anything but `Ok(true)` is retried.
 pub(super) type ReconcileResult = Result<bool, Error>;
@@ -113,7 +109,16 @@ impl ActorHost {
         let topology = services.topology();
         let creation_id =
             PlacementClaim::creation_id(services.unique_token(), topology.region_of(caller));
-        let new = self.new_claim(&term, 1, creation_id);
+        // A pool's match has a snapshot, and an id that is never used again.
+        let may_recur = snapshot.is_empty();
+        let earlier = || {
+            if may_recur {
+                epochs::highest(&self.kind, &id)
+            } else {
+                0
+            }
+        };
+        let new = self.new_claim(&term, epochs::after(earlier()), creation_id);
         if !snapshot.is_empty() {
             self.kind.write_snapshot(&new, &snapshot)?;
         }
@@ -122,8 +127,7 @@ impl ActorHost {
             Ok(true) => {
                 old.inspect(|old| self.delete_snapshots(old));
                 // Only now is the replica sure to have the record of an earlier actor with this id.
-                // A pool's match has a snapshot, and an id that is never used again.
-                if snapshot.is_empty() && epochs::highest(&self.kind, &id) > 0 {
+                if earlier() >= new.epoch {
                     // If this fails, the host finds its own claim without an actor, and retries.
                     drop(self.take_over(&id, &new, PanicCounts::default()).await);
                 } else {
@@ -155,11 +159,11 @@ impl ActorHost {
         }
         let was_put_to_vote = self.partitions.borrow_mut().conflicts.remove(id).is_some();
         let claim = self.kind.claim(id)?;
-        // The winner of a vote, and an instance that outranks a doubtful one, keep the loser's state.
+        // The winner of a vote keeps the loser's state.
         if let (Some(cell), Some(claim), false) = (self.cells.get(id), &claim, was_put_to_vote)
             && let own = cell.claim()
             && cell.can_act()
-            && !(own.is_minority || claim.is_minority || claim.is_same_instance(&own))
+            && !claim.is_same_instance(&own)
         {
             let reason = format!("{} has taken it over", claim.node);
             discarded::keep(&self.kind, id, &own, &cell.last_snapshot(), &reason);
@@ -182,27 +186,9 @@ impl ActorHost {
     ) -> ReconcileResult {
         if let Some(cell) = self.cells.get(id) {
             let own = cell.claim();
-            // After an early takeover, the successor may already have ended the actor.
-            let may_reclaim = cell.can_act() && !self.allows_early_takeover();
             match &claim {
                 Some(claim) if claim.is_same_instance(&own) => {
                     return self.reconcile_local(&cell, claim).await;
-                }
-                Some(claim) if own.outranks(claim) && may_reclaim => {
-                    let stored = self.kind.own_snapshot(claim);
-                    let snapshot = Box::pin(salvage(&self.kind, claim, stored)).await;
-                    let epoch = self.epoch_after(claim.epoch.max(self.kind.highest_epoch(&own)));
-                    let is_claimed = self.reclaim(&cell, Some(claim), epoch).await?;
-                    if is_claimed {
-                        let reason = "that node was in a minority";
-                        discarded::keep(&self.kind, id, claim, &snapshot, reason);
-                    }
-                    return Ok(is_claimed);
-                }
-                // The minority side of a partition has ended its instance and removed the claim.
-                None if may_reclaim && !self.was_recently_in_minority() => {
-                    let epoch = self.epoch_after(self.kind.highest_epoch(&own));
-                    return self.reclaim(&cell, None, epoch).await;
                 }
                 Some(claim) if claim.creation_id == own.creation_id => self.remove(id),
                 // The removal of a failed actor's claim had an unknown outcome.
@@ -238,14 +224,7 @@ impl ActorHost {
         }
         match exit {
             None if cell.can_act() && *claim == cell.claim() => self.renew(cell, claim).await,
-            None => self.reclaim(cell, Some(claim), claim.epoch).await,
-            // The actor may still run on the other side of a partition, whose host must find a
-            // claim to outrank.
-            Some(ExitReason::Ended) if claim.is_minority && self.was_recently_in_minority() => {
-                self.lingering.borrow_mut().insert(Arc::clone(&cell.id));
-                Ok(self.stop.is_cancelled()
-                    && self.release(&cell.id, claim, &claim.node, true).await?)
-            }
+            None => self.reclaim(cell, claim).await,
             Some(ExitReason::Ended) => self.end_actor(&cell.id, claim).await,
             Some(ExitReason::Unreadable(error)) => self.pass_on(&cell.id, claim, error).await,
             Some(ExitReason::Failed(failure)) => self.supervise(&cell.id, claim, &failure).await,
@@ -361,7 +340,7 @@ impl ActorHost {
         if self.stop.is_cancelled() || self.live_terms.borrow().contains(&claim.term) {
             return Ok(true);
         }
-        if claim.has_host() && self.is_term_running(&claim.term) {
+        if claim.has_host() && services.is_lease_visible(&claim.term) {
             self.live_terms.borrow_mut().insert(claim.term.clone());
             return Ok(true);
         }
@@ -384,9 +363,7 @@ impl ActorHost {
         }
         // The second check sees the claims that were begun while this one waited.
         Ok(self.should_take_over(id, claim, since)
-            && (&*claim.term == RELEASED_TERM
-                || self.may_take_early(&claim.term)
-                || services.has_term_ended(&claim.term).await?)
+            && (&*claim.term == RELEASED_TERM || services.has_term_ended(&claim.term).await?)
             && self.should_take_over(id, claim, since)
             && self.take_over(id, claim, PanicCounts::default()).await?)
     }
@@ -426,19 +403,15 @@ impl ActorHost {
     }
 
     /// Resumes an in-memory instance under this node's current term.
-    async fn reclaim(
-        &self,
-        cell: &ActorCell,
-        old: Option<&PlacementClaim>,
-        epoch: u64,
-    ) -> ReconcileResult {
+    async fn reclaim(&self, cell: &ActorCell, old: &PlacementClaim) -> ReconcileResult {
         let Some(term) = self.kind.services.term() else {
             return Ok(true);
         };
-        let mut new = self.new_claim(&term, epoch, cell.claim().creation_id);
-        // Prevents two hosts from outranking each other alternately.
-        new.is_minority &= epoch == cell.claim().epoch;
-        let is_claimed = self.kind.swap_claim(&cell.id, old, Some(&new)).await?;
+        let new = self.new_claim(&term, old.epoch, old.creation_id.clone());
+        let is_claimed = self
+            .kind
+            .swap_claim(&cell.id, Some(old), Some(&new))
+            .await?;
         if is_claimed {
             // The other side may have ended the actor as failed and set an expiry on its snapshots.
             drop(
@@ -450,7 +423,7 @@ impl ActorHost {
             drop(FailureRecord::remove(&self.kind, &cell.id));
             // If the other side has ended the actor, this claim survives the heal, and so must its
             // snapshot. The next host would otherwise begin it blank.
-            if !self.kind.services.requires_majority() {
+            if self.kind.services.store.proceeded_at().is_some() {
                 drop(self.kind.rewrite_snapshot(&new));
             }
             cell.resume(new, term);
@@ -474,7 +447,7 @@ impl ActorHost {
         let Some(term) = self.kind.services.term() else {
             return Ok(false);
         };
-        let epoch = self.epoch_after(
+        let epoch = epochs::after(
             self.kind
                 .highest_epoch(old)
                 .max(epochs::highest(&self.kind, id)),
@@ -672,29 +645,12 @@ impl ActorHost {
             term: term.name.as_str().into(),
             epoch,
             creation_id,
-            is_minority: self.is_in_minority(),
+            is_doubtful: false,
         }
-    }
-
-    /// Returns the next epoch: even in a minority and odd otherwise, so that the two sides of a
-    /// partition do not write snapshots to the same field.
-    pub(super) fn epoch_after(&self, epoch: u64) -> u64 {
-        epoch + 1 + u64::from(epoch.is_multiple_of(2) == self.is_in_minority())
-    }
-
-    pub(super) fn was_recently_in_minority(&self) -> bool {
-        self.in_minority_at
-            .get()
-            .is_some_and(|at| at.elapsed() < HEAL_WINDOW)
-    }
-
-    pub(super) fn is_in_minority(&self) -> bool {
-        self.kind.services.is_in_minority()
     }
 
     pub(super) fn remove(&self, id: &str) {
         self.moves.borrow_mut().remove(id);
-        self.lingering.borrow_mut().remove(id);
         self.displaced.borrow_mut().remove(id);
         self.partitions.borrow_mut().unrenewed.remove(id);
         let cell = self.cells.by_id.write().remove(id);

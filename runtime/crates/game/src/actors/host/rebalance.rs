@@ -51,7 +51,10 @@ impl ActorHost {
     /// Runs one round. `cursor` is the last actor that was picked.
     pub(super) fn rebalance(&self, cursor: &mut Arc<str>) {
         self.expire_moves();
-        if !self.runner.rebalances || self.is_in_minority() || self.kind.services.term().is_none() {
+        if !self.runner.rebalances
+            || self.kind.services.store.lacks_majority()
+            || self.kind.services.term().is_none()
+        {
             return;
         }
         let hosts = Hosts::read(&self.kind);

@@ -19,7 +19,6 @@ pub(crate) struct Runner {
     pub(crate) thread: Option<Arc<ActorThread>>,
     /// When to try an unreadable snapshot again, although it has not changed.
     pub(in crate::actors) retry_unreadable_after: Option<Duration>,
-    pub(in crate::actors) allows_early_takeover: bool,
     pub(in crate::actors) version: u32,
     pub(super) kind: Arc<ActorKind>,
     pub(super) cells: Arc<ActorCells>,
@@ -38,7 +37,6 @@ impl Runner {
             start: Box::new(move |task| task.start(Arc::clone(&cells))),
             thread: None,
             retry_unreadable_after: None,
-            allows_early_takeover: A::EARLY_TAKEOVER,
             version: A::SNAPSHOT_VERSION,
             receiver: dispatch::receiver::<A>,
             idle_timeout: A::IDLE_TIMEOUT,

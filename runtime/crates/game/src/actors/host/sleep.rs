@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use headcount_cluster::WallMs;
-use headcount_presence::{Change, HomeRequires};
+use headcount_presence::Change;
 use tokio::time::Instant;
 
-use super::placement::{HEAL_WINDOW, ReconcileResult};
+use super::placement::ReconcileResult;
 use super::rebalance::{MoveTarget, PlannedMove};
 use super::{ActorHost, PendingIds};
 use crate::actors::calls::wire::ActorCall;
@@ -38,8 +38,6 @@ pub(super) struct Sleepers {
     /// When to look at each sleeping actor that has an alarm.
     due: BTreeMap<Arc<str>, WallMs>,
     by_time: BTreeSet<(WallMs, Arc<str>)>,
-    /// When a node was last unreachable although it may have been running.
-    partitioned_at: Option<Instant>,
 }
 
 impl Sleepers {
@@ -98,11 +96,7 @@ impl ActorHost {
             .borrow_mut()
             .changed_at
             .retain(|_, at| at.elapsed() < LAST_HOST_WINDOW);
-        let mut allowed = if self.may_passivate() {
-            MAX_SLEEPS_PER_ROUND
-        } else {
-            0
-        };
+        let mut allowed = MAX_SLEEPS_PER_ROUND;
         let now = Instant::now();
         for (id, cell) in self.cells.by_id.read().iter() {
             if cell.idle_time(now) >= timeout && allowed > 0 && cell.request_sleep() {
@@ -111,22 +105,6 @@ impl ActorHost {
                 self.moves.borrow_mut().insert(Arc::clone(id), planned);
             }
         }
-    }
-
-    /// During a partition with `any`, the other side restores the actor from an older snapshot. Only
-    /// a running instance can outrank that one when the partition heals.
-    fn may_passivate(&self) -> bool {
-        let services = &self.kind.services;
-        let topology = services.topology();
-        let may_be_partitioned = services.store.read(|view| {
-            view.limits().home_requires == HomeRequires::Any
-                && (topology.peers.values()).any(|it| !it.is_up && !view.has_exited(it.origin))
-        });
-        let partitioned_at = &mut self.sleepers.borrow_mut().partitioned_at;
-        if may_be_partitioned {
-            *partitioned_at = Some(Instant::now());
-        }
-        partitioned_at.is_none_or(|at| at.elapsed() >= HEAL_WINDOW)
     }
 
     /// Marks the sleeping actors that have been called or whose alarm is due.

@@ -28,7 +28,9 @@ impl ActorHost {
 
     /// Aborts the actors that may move, so that other hosts restore their last snapshots.
     pub(super) fn evacuate_if_due(&self) {
-        if *self.runner_state.lock() != RunnerState::Evacuating || self.is_in_minority() {
+        if *self.runner_state.lock() != RunnerState::Evacuating
+            || self.kind.services.store.lacks_majority()
+        {
             return;
         }
         let kind = &self.kind;

@@ -3,7 +3,7 @@
 //! An actor's snapshot is written before its claim and deleted after it, so a crash in between
 //! leaves a snapshot without a claim. The same goes for its entries in the lists of pools and seats.
 //! An entry is deleted only if two sweeps in a row find it without an actor, and only while this
-//! node has the data of a majority. A sweep reads all key names, so it runs only after an event that
+//! node has a lease and the data of its peers. A sweep reads all key names, so it runs only after an event that
 //! can leave garbage.
 
 use std::collections::BTreeSet;
@@ -51,7 +51,7 @@ impl ActorHost {
             return;
         }
         let earlier = std::mem::take(&mut self.sweep.borrow_mut().suspects);
-        let has_all_data = !self.was_recently_in_minority()
+        let has_all_data = self.kind.services.store.has_merged_all_peers()
             // The scan sees only one claim of a conflict.
             && self.partitions.borrow().conflicts.is_empty()
             && !self.kind.services.is_missing_files()

@@ -322,14 +322,6 @@ impl ActorCell {
         self.update(|state| (state.claim, state.term) = (claim, term));
     }
 
-    /// Records a change of the claim, unless the host has made a later one.
-    pub(in crate::actors) fn replace_claim(&self, old: &PlacementClaim, new: PlacementClaim) {
-        let claim = &mut self.state.lock().claim;
-        if claim == old {
-            *claim = new;
-        }
-    }
-
     pub(crate) fn wake(&self) {
         self.update(|_| ());
     }

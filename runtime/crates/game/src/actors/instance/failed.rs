@@ -193,7 +193,7 @@ pub async fn restart(
         term: RELEASED_TERM.into(),
         epoch: record.epoch,
         creation_id: record.creation_id,
-        is_minority: services.is_in_minority(),
+        is_doubtful: false,
     };
     store.persist(&key)?;
     // The operator accepts the older state.

@@ -199,7 +199,7 @@ impl ActorTask {
         here.0.next_event_number.set(header.next_event.unwrap_or(0));
         here.0.has_stopped.set(header.has_stopped);
         let kind = &self.cell.kind;
-        if !has_history(&snapshot) && !kind.services.requires_majority() && !kind.is_matchmaker() {
+        if !has_history(&snapshot) && !kind.is_matchmaker() {
             here.0.history.set(History::Starting);
         }
         let now = kind.services.store.now();

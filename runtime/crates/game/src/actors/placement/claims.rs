@@ -31,7 +31,7 @@ impl ActorKind {
         (self.claims()).map(|(_, claim)| (claim.to_string().into(), claim.term))
     }
 
-    /// Atomically replaces a claim if its home node has `old`.
+    /// Atomically replaces a claim if the leader has `old`.
     pub(in crate::actors) async fn swap_claim(
         &self,
         id: &str,

@@ -87,7 +87,7 @@ impl ColdStart {
                 .chain(awaited);
             let is_outlived = |node: &&NodeId| {
                 recorded.contains(*node)
-                    || !view.may_be_cut_off() && (has_waited || !awaited.contains(*node))
+                    || !view.lacks_majority() && (has_waited || !awaited.contains(*node))
             };
             missing.filter(is_outlived).cloned().collect()
         });

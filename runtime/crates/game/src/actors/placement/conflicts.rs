@@ -1,15 +1,17 @@
 //! Split-brain resolution: the vote between the claims that the sides of a partition wrote for one
 //! actor.
 //!
-//! During a partition no side knows the size of the others, so the decision is made at the heal.
-//! Every node votes for the claim that it had before the others arrived, and so the side with the
-//! most members wins. Until then, each node keeps using that claim, and no claim can be changed.
+//! That takes a side that has proceeded without a majority, or has founded another cluster. At the
+//! heal, every node reports the claim that it had before the others arrived, and the history of its
+//! side. Until the result is applied, each node keeps using that claim, and no claim can be changed.
 //!
-//! If both sides have created the actor, one that is unchanged since then never wins against the other.
-//! Between equal sides, the one that has run for longer wins, because the other has probably started empty.
+//! The first of these that differs decides:
 //!
-//! A node that stops during the heal can tie the vote. The side that was last outnumbered then loses.
-//! A node that starts empty during the heal belongs to no side, so its vote counts last.
+//! 1. If both sides have created the actor, one that is unchanged since then loses.
+//! 2. A side that was serving wins against one that has just been restarted, or had no leader.
+//! 3. The side that has gone longer without proceeding wins. That is the one that has kept its majority.
+//! 4. The side with more nodes wins. A node that starts empty during the heal belongs to no side.
+//! 5. If both sides have created the actor, the one that has run for longer wins.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -38,7 +40,7 @@ pub(crate) struct Conflict {
     key: String,
     /// In the order in which they reached this node.
     pub(in crate::actors) claims: Vec<PlacementClaim>,
-    /// The value that the claim's home node compares.
+    /// The value that the leader compares.
     pub(crate) expected: Bytes,
 }
 
@@ -48,8 +50,8 @@ struct Vote {
     /// How many running nodes the voter knows. The caller may have met only a part of its side.
     nodes: usize,
     membership: Option<SideMembership>,
-    /// When the voter last could not reach most nodes, in Unix milliseconds.
-    outnumbered_at: Option<u64>,
+    /// When the voter last proceeded without a majority, in Unix milliseconds.
+    proceeded_at: Option<u64>,
     /// When the voter started, in Unix milliseconds.
     started_at: u64,
 }
@@ -57,8 +59,8 @@ struct Vote {
 /// The result of a vote.
 pub(crate) struct Tally<'a> {
     pub(in crate::actors) winner: &'a PlacementClaim,
-    pub(in crate::actors) votes: usize,
-    pub(in crate::actors) voters: usize,
+    /// Why it has won, for the log.
+    pub(in crate::actors) reason: String,
     /// Whether all nodes have voted, and none for a claim that this node lacks.
     pub(crate) is_complete: bool,
 }
@@ -117,26 +119,37 @@ impl Conflict {
             // A host that has not answered would have voted for its own claim.
             let lacks_a_vote = !votes.contains_key(&it.node);
             let side = votes_for(it);
-            let outnumbered_at = side.iter().filter_map(|vote| vote.outnumbered_at).max();
+            let proceeded_at = side.iter().filter_map(|vote| vote.proceeded_at).max();
             let members = || side.iter().filter_map(|vote| vote.membership);
             (
                 !self.would_erase_history(kind, it),
+                members().max(),
+                Reverse(proceeded_at),
                 members().count(),
                 is_created_twice.then(|| side.iter().map(|vote| Reverse(vote.started_at)).max()),
-                !it.is_minority,
+                !it.is_doubtful,
                 lacks_a_vote,
-                Reverse(outnumbered_at),
-                members().max(),
                 side.len(),
                 it.epoch,
                 it.to_string(),
             )
         })?;
         let expected = votes.values().map(|vote| vote.nodes).max()?;
+        let side = votes_for(winner);
+        let host = &winner.node;
+        let latest = votes.values().filter_map(|vote| vote.proceeded_at).max();
+        let reason = if side.iter().all(|vote| vote.proceeded_at < latest) {
+            format!("its side has proceeded without the side of {host}")
+        } else {
+            format!(
+                "{} of {} nodes had the state from {host}",
+                side.len(),
+                votes.len()
+            )
+        };
         Some(Tally {
             winner,
-            votes: votes_for(winner).len(),
-            voters: votes.len(),
+            reason,
             is_complete: votes.len() >= expected && choices.iter().all(|(it, _)| is_known(it)),
         })
     }
@@ -215,7 +228,7 @@ fn handle_vote(services: &NodeServices, request: IncomingRequest) {
         claim: claim.map(|it| it.to_string()),
         nodes: running.len(),
         membership: side.membership(&running),
-        outnumbered_at: side.outnumbered_at.map(|at| at.0),
+        proceeded_at: services.store.proceeded_at().map(|at| at.0),
         started_at: side.started_at.0,
     };
     drop(side);

@@ -3,6 +3,9 @@
 //! A record outlives its actor, so only actors that read their epoch have one: no other can have
 //! used it as a fencing token. Beyond `MAX_RECORDS`, further ids share one *floor*, which is a set
 //! because concurrent writes must keep the highest number.
+//!
+//! A generation that starts without most voters may lack the last claims, whose epochs may have been
+//! read. Its time in milliseconds then becomes the floor, which is above any number of restores.
 
 use headcount_presence::Error;
 use headcount_presence::types::reserved_keys::{EPOCH_FLOOR_PREFIX, EPOCHS_PREFIX};
@@ -16,7 +19,22 @@ const MAX_RECORDS: usize = 100_000;
 pub(in crate::actors) fn highest(kind: &ActorKind, id: &str) -> u64 {
     let own = kind.services.store.hget(records_key(kind), id);
     let own = own.ok().flatten().and_then(|text| parse(&text));
-    own.into_iter().chain(floors(kind)).max().unwrap_or(0)
+    let lost = kind.services.store.lost_writes_at().map(|at| at.0);
+    let all = own.into_iter().chain(lost).chain(floors(kind));
+    all.max().unwrap_or(0)
+}
+
+/// The epoch of the next instance. Epochs are odd.
+pub(in crate::actors) fn after(epoch: u64) -> u64 {
+    (epoch + 1) | 1
+}
+
+/// Stores the floor of a generation that may lack writes, for the hosts that took no part in it.
+pub(in crate::actors) fn record_lost_writes(kind: &ActorKind) -> Result<(), Error> {
+    match kind.services.store.lost_writes_at() {
+        Some(at) if floors(kind).iter().all(|floor| *floor < at.0) => raise_floor(kind, at.0),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// Records that an actor has read its epoch.
@@ -26,26 +44,24 @@ pub(crate) fn record(kind: &ActorKind, id: &str, epoch: u64) -> Result<(), Error
     }
     let store = &kind.services.store;
     let key = records_key(kind);
-    let has_room = store.hlen(&key)? < MAX_RECORDS || store.hget(&key, id)?.is_some();
-    let lower = if has_room { Vec::new() } else { floors(kind) };
-    let text = epoch.to_string();
-    store.write(|writer| {
-        writer.beyond_memory_limit(|it| {
-            if has_room {
-                let pair = [id.as_bytes(), text.as_bytes()];
-                it.hset(key.as_bytes(), pair)
-            } else {
-                let key = floor_key(kind);
-                it.sadd(key.as_bytes(), text.as_bytes())
-            }
-        })
-    })?;
-    if !has_room && lower.is_empty() {
+    if store.hlen(&key)? < MAX_RECORDS || store.hget(&key, id)?.is_some() {
+        return store.hset_beyond_memory_limit(&key, id, epoch.to_string().as_bytes());
+    }
+    if floors(kind).is_empty() {
         tracing::warn!(node = %kind.services.me, "over {MAX_RECORDS} actors of kind {:?} have read their epoch, so \
             from now on the first epoch of a new actor can be above 1", kind.name);
     }
+    raise_floor(kind, epoch)
+}
+
+fn raise_floor(kind: &ActorKind, epoch: u64) -> Result<(), Error> {
+    let (store, key) = (&kind.services.store, floor_key(kind));
+    let (lower, text) = (floors(kind), epoch.to_string());
+    store.write(|writer| {
+        writer.beyond_memory_limit(|it| it.sadd(key.as_bytes(), text.as_bytes()))
+    })?;
     for floor in lower.into_iter().filter(|floor| *floor < epoch) {
-        store.srem(floor_key(kind), floor)?;
+        store.srem(&key, floor)?;
     }
     Ok(())
 }

@@ -150,7 +150,7 @@ impl ActorKind {
         let _ = timeout(REPLICATION_TIMEOUT, store.confirm_replication()).await;
     }
 
-    /// Like [`replicate`](Self::replicate). With `majority`, it then commits this node's writes up to
+    /// Like [`replicate`](Self::replicate). It then commits this node's writes up to
     /// the one of this record, so that every later lease holder has them. Returns false if the key
     /// holds something else.
     pub(crate) async fn commit_record(
@@ -160,9 +160,6 @@ impl ActorKind {
         ttl: Duration,
     ) -> Result<bool, Error> {
         self.replicate().await;
-        if !self.services.requires_majority() {
-            return Ok(true);
-        }
         // A node applies this after the write that it replaces, and so after all earlier ones.
         let record = json::record(record);
         let seconds = ttl.as_secs() as i64;

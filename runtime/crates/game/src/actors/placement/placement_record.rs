@@ -25,9 +25,8 @@ pub(crate) struct PlacementClaim {
     pub(in crate::actors) epoch: u64,
     /// A unique token that distinguishes the actor from earlier ones with the same id.
     pub(in crate::actors) creation_id: Box<str>,
-    /// Whether the claim is *doubtful*: its host may have been on the smaller side of a partition when
-    /// it made the claim.
-    pub(in crate::actors) is_minority: bool,
+    /// Release 0.1 marked the claims of a minority. A stored mark still breaks a tied vote.
+    pub(in crate::actors) is_doubtful: bool,
 }
 
 impl PlacementClaim {
@@ -40,7 +39,7 @@ impl PlacementClaim {
             term,
             epoch,
             creation_id,
-            is_minority: fields.next() == Some("doubtful"),
+            is_doubtful: fields.next() == Some("doubtful"),
         })
     }
 
@@ -83,14 +82,6 @@ impl PlacementClaim {
         (&self.node, self.epoch, &self.creation_id)
             == (&other.node, other.epoch, &other.creation_id)
     }
-
-    /// Whether this claim's instance survives when a partition heals and `other` appears. Without
-    /// this rule, one isolated node would roll back every actor in the cluster to an old snapshot.
-    pub(in crate::actors) fn outranks(&self, other: &Self) -> bool {
-        other.is_minority
-            && (!self.is_minority
-                || self.creation_id == other.creation_id && self.epoch < other.epoch)
-    }
 }
 
 impl fmt::Display for PlacementClaim {
@@ -100,13 +91,13 @@ impl fmt::Display for PlacementClaim {
             term,
             epoch,
             creation_id,
-            is_minority,
+            is_doubtful,
         } = self;
         write!(
             f,
             "{} {term} {epoch} {creation_id}{}",
             node.as_str(),
-            if *is_minority { " doubtful" } else { "" }
+            if *is_doubtful { " doubtful" } else { "" }
         )
     }
 }

@@ -55,7 +55,7 @@ pub(crate) struct Header {
 }
 
 /// Whether an actor has changed since its creation. That matters only if both sides of a partition
-/// can create it, so a pool's match and an actor with `majority` always count as changed.
+/// can create it, so a pool's match always counts as changed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum History {
     /// It is blank, and still in `begin` or `started`.
@@ -260,14 +260,7 @@ impl<A: Hosted> Here<A> {
     pub(in crate::actors) fn begin_save(&self) -> oneshot::Receiver<Result<(), ActorError>> {
         self.begin_write(None, async |here, written| {
             written?;
-            here.0.cell.confirm_save().await?;
-            // When the partition heals, the other side's instance replaces this one.
-            let store = &here.0.cell.kind.services.store;
-            if store.may_be_cut_off() {
-                let reason = "its snapshot is not confirmed, because half of the nodes or more are unreachable";
-                return Err(ActorError::unknown(here.id(), reason));
-            }
-            Ok(())
+            here.0.cell.confirm_save().await
         })
     }
 

@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use headcount_cluster::platform::executor::timeout;
 use headcount_presence::Error;
 use headcount_presence::types::reserved_keys::{
     CANCELLED_PREFIX, OFFER_PREFIX, OPEN_TICKETS_PREFIX,
@@ -23,9 +22,6 @@ const TTL_SECS: i64 = 3600;
 
 /// How often a waiting ticket renews its players' indexes.
 pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_mins(1);
-
-/// How long the matchmaker waits for all nodes, and then for an atomic command.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn index_key(kind: &ActorKind, player: &str) -> String {
     kind.key(OPEN_TICKETS_PREFIX, player)
@@ -81,32 +77,20 @@ pub(in crate::matchmaking) async fn commit(kind: &ActorKind, ticket: &str, offer
     let record = json::record(offer);
     let written = store.write(|writer| {
         writer.beyond_memory_limit(|it| {
-            if kind.services.requires_majority() {
-                // A predecessor's uncommitted offer may still arrive. It loses against this later
-                // write, whereas a deletion removes only what this node has received.
-                it.setex(
-                    kind.key(OFFER_PREFIX, ticket).as_bytes(),
-                    json::record(&None::<Found>).as_bytes(),
-                    OFFER_TTL.as_secs() as i64,
-                )?;
-            }
+            // A predecessor's uncommitted offer may still arrive. It loses against this later
+            // write, whereas a deletion removes only what this node has received.
+            it.setex(
+                kind.key(OFFER_PREFIX, ticket).as_bytes(),
+                json::record(&None::<Found>).as_bytes(),
+                OFFER_TTL.as_secs() as i64,
+            )?;
             it.setex(key.as_bytes(), record.as_bytes(), TTL_SECS)
         })
     });
     if written.is_err() {
         return false;
     }
-    // With `majority` only the log decides, because all reachable nodes may be a minority.
-    if !kind.services.requires_majority()
-        && timeout(CONFIRMATION_TIMEOUT, store.confirm_replication()).await == Ok(true)
-    {
-        return true;
-    }
-    // One silent node must not hold up all cancellations.
+    // Only the log decides, because all reachable nodes may be a minority.
     let swap = store.compare_and_set_ex(&key, Some(record.as_bytes()), &record, TTL_SECS);
-    if kind.services.requires_majority() {
-        // A round on slow disks may take longer, and `home_wait` limits it.
-        return swap.await == Ok(true);
-    }
-    matches!(timeout(CONFIRMATION_TIMEOUT, swap).await, Ok(Ok(true)))
+    swap.await == Ok(true)
 }

@@ -180,7 +180,7 @@ impl Formations {
         Ok(())
     }
 
-    /// Waits until a successor would find the stored offer. With `majority`, a matchmaker that has
+    /// Waits until a successor would find the stored offer. A matchmaker that has
     /// been cut off waits until it has its lease again, or is stopped.
     async fn commit_offer(&self, group: &Group, found: &Found) {
         let kind = &self.matches.kind;

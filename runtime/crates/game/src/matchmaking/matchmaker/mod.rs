@@ -3,7 +3,7 @@
 //! Joins are handled one at a time, so two players who join concurrently end up in the same match.
 //! A *ticket* is a party's request for a match, and an *offer* is the reply that names the match.
 //! The match is replicated before that reply, so if the reply is lost, the resubmitted ticket gets
-//! the same match, even after the matchmaker fails over. With `majority`, it is also committed.
+//! the same match, even after the matchmaker fails over. It is also committed.
 //!
 //! The matchmakers of a node share one thread. A pass that is large or calls the game's rule
 //! therefore runs on a thread of its own, and a pool runs one pass at a time.

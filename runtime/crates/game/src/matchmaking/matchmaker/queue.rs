@@ -257,11 +257,8 @@ impl Queue {
 
     /// Returns the ticket's final offer, which may be a match, or `None` while that is undecided.
     pub(in crate::matchmaking) fn cancel(&mut self, id: &str, player: String) -> Option<Offer> {
-        // With `majority`, a ticket that is still in the queue has been told of no stored offer.
-        let may_know_offer = !self.kind.services.requires_majority();
-        if let Some(offer) = self.final_offer(id)
-            && (!self.contains(id) || (may_know_offer && matches!(offer, Offer::Match(_))))
-        {
+        // A ticket that is still in the queue has been told of no stored offer.
+        if let Some(offer) = self.final_offer(id).filter(|_| !self.contains(id)) {
             return Some(offer);
         }
         let ticket = self.waiting.get_mut(id);

@@ -7,7 +7,7 @@
 //! therefore finds the proposal, and does not match the ticket again before that is decided. It
 //! *resumes* the wait for a server that still has time to answer.
 //!
-//! With `majority`, the pointers are committed first. Otherwise a server beside a matchmaker that has
+//! The pointers are committed first. Otherwise a server beside a matchmaker that has
 //! just been cut off could accept at the heal what the successor has never seen.
 
 use std::collections::BTreeMap;
@@ -237,7 +237,7 @@ impl Proposal {
         Offer::Match(found)
     }
 
-    /// Reads an assignment, from its home node if this replica lacks it.
+    /// Reads an assignment, from the leader if this replica lacks it.
     pub(in crate::matchmaking) async fn find(
         kind: &ActorKind,
         id: &str,
@@ -307,7 +307,7 @@ impl Proposal {
         Ok(decided.is_some_and(|it| matches!(it.decision, Decision::Rejected(_))))
     }
 
-    /// Decides a pending proposal, and returns the proposal as its home node then has it. It retries
+    /// Decides a pending proposal, and returns the proposal as the leader then has it. It retries
     /// while the outcome is unknown.
     async fn decide(kind: &ActorKind, id: &str, decision: Decision) -> Result<Option<Self>, Error> {
         let store = &kind.services.store;

@@ -1,31 +1,12 @@
-//! With `majority`, a kind that opts in resumes before its crashed host's lease has expired.
+//! The actors of a host that has exited resume at once, and those behind a firewall do not.
 
 use std::time::Duration;
 
-use headcount::Presence as _;
-use headcount_simulations::{Simulation, World, seeds};
+use headcount_simulations::{World, seeds};
 
-use crate::actors::guild::{GUILDS, Guild, Order, expect_gold, heal, host_of, order_all};
+use crate::actors::guild::{GUILDS, Order, cluster, expect_gold, heal, host_of, order_all};
 use crate::actors::saves::confirmed_saves::{VOTERS, confirmed_gold, run, winners};
 use crate::inspect::secs;
-
-/// Three hosts, of which all but `cautious` opt in.
-fn cluster(seed: u64, cautious: &'static str) -> Simulation {
-    Simulation::new(seed)
-        .nodes(3)
-        .node(move |server| async move {
-            let _hosting = if server.name() == cautious {
-                server.node().actors::<Guild<false>>("guild").host().await?
-            } else {
-                server
-                    .node()
-                    .actors::<Guild<false, true>>("guild")
-                    .host()
-                    .await?
-            };
-            std::future::pending().await
-        })
-}
 
 fn ids_on(world: &World, host: &str) -> Vec<usize> {
     let ids = (0..GUILDS).filter(|id| host_of(world, host, &id.to_string()) == host);
@@ -48,31 +29,19 @@ fn failover_time(world: &mut World, victim: &str, observer: &str) -> Duration {
 #[test]
 fn actors_resume_within_half_a_second_whichever_node_crashes() {
     for (victim, observer) in VOTERS.into_iter().zip(["n1", "n2", "n0"]) {
-        run(cluster(1, "").tick(secs(1) / 200), |world| {
+        run(cluster::<false>(1, 3).tick(secs(1) / 200), |world| {
             let time = failover_time(world, victim, observer);
             assert!(time < secs(1) / 2, "{time:?}");
             expect_gold(world, observer, &Order::AddAndWait(1), 2);
-            world.run_for(secs(6));
-            let terms = world.read(observer, async |it| {
-                it.hlen("headcount:early:1:guild:terms").await
-            });
-            assert_eq!(terms, Ok(2));
         });
     }
-}
-
-#[test]
-fn the_actors_of_a_host_that_has_not_opted_in_wait_for_its_lease() {
-    run(cluster(1, "n1"), |world| {
-        assert!(failover_time(world, "n1", "n0") > secs(3));
-    });
 }
 
 #[test]
 #[ignore = "slow"]
 fn behind_a_rejecting_firewall_nothing_is_confirmed_twice() {
     for seed in seeds(0..6) {
-        let simulation = cluster(seed, "").latency(secs(1) / 500..secs(1) / 100);
+        let simulation = cluster::<false>(seed, 3).latency(secs(1) / 500..secs(1) / 100);
         run(simulation, |world| {
             let [old, new, third] = [0, 1, 2].map(|it| VOTERS[(seed as usize / 3 + it) % 3]);
             let ids = ids_on(world, old);
@@ -108,18 +77,22 @@ fn behind_a_rejecting_firewall_nothing_is_confirmed_twice() {
 }
 
 #[test]
-fn an_instance_whose_lease_has_survived_does_not_revive_an_actor_that_its_successor_has_ended() {
-    run(cluster(1, ""), |world| {
+fn a_host_behind_a_rejecting_firewall_keeps_its_actors_until_its_lease_has_expired() {
+    run(cluster::<false>(1, 3), |world| {
         let ids = ids_on(world, "n2");
         for other in ["n0", "n1"] {
             world.reject("n2", other);
             world.reject(other, "n2");
         }
-        world.run_for(secs(1));
-        assert!(
-            ids.iter()
-                .all(|id| host_of(world, "n0", &id.to_string()) != "n2")
-        );
+        let remaining = |world: &World| {
+            let hosts = ids.iter().map(|id| host_of(world, "n0", &id.to_string()));
+            hosts.filter(|host| host == "n2").count()
+        };
+        world.run_for(secs(3));
+        assert_eq!(remaining(world), ids.len());
+        world.run_for(secs(2));
+        assert_eq!(remaining(world), 0);
+        // The suspended instances must not revive what their successors have ended.
         order_all(world, "n0", &Order::Stop);
         world.run_for(secs(1) / 4);
         heal(world);
