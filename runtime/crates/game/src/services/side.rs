@@ -12,8 +12,8 @@ use tokio::time::Instant;
 const JOIN_TIME: Duration = Duration::from_secs(2);
 
 /// A node that lacks a majority for this long is on a side that has lost it. A shorter time can be
-/// part of an election or of the heal.
-const OUTAGE_TIME: Duration = Duration::from_secs(5);
+/// part of the heal.
+const OUTAGE_TIME: Duration = Duration::from_secs(20);
 
 /// How long after that the node still counts as having served nothing. It covers a vote.
 const OUTAGE_MEMORY: Duration = Duration::from_secs(20);

@@ -12,6 +12,9 @@
 //! 3. The side that has gone longer without proceeding wins. That is the one that has kept its majority.
 //! 4. The side with more nodes wins. A node that starts empty during the heal belongs to no side.
 //! 5. If both sides have created the actor, the one that has run for longer wins.
+//!
+//! If both sides have created the actor, 2 and 3 count only together, because a side that has
+//! proceeded may have started empty.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -115,16 +118,19 @@ impl Conflict {
             |vote: &PlacementClaim| self.claims.iter().any(|it| it.is_same_instance(vote));
         let is_created_twice =
             (self.claims.iter()).any(|it| it.creation_id != self.claims[0].creation_id);
+        let latest = votes.values().filter_map(|vote| vote.proceeded_at).max();
         let winner = self.claims.iter().max_by_key(|it| {
             // A host that has not answered would have voted for its own claim.
             let lacks_a_vote = !votes.contains_key(&it.node);
             let side = votes_for(it);
             let proceeded_at = side.iter().filter_map(|vote| vote.proceeded_at).max();
             let members = || side.iter().filter_map(|vote| vote.membership);
+            let has_kept_majority =
+                members().max() == Some(SideMembership::Serving) && proceeded_at < latest;
             (
                 !self.would_erase_history(kind, it),
-                members().max(),
-                Reverse(proceeded_at),
+                (has_kept_majority || !is_created_twice)
+                    .then(|| (members().max(), Reverse(proceeded_at))),
                 members().count(),
                 is_created_twice.then(|| side.iter().map(|vote| Reverse(vote.started_at)).max()),
                 !it.is_doubtful,
@@ -137,7 +143,6 @@ impl Conflict {
         let expected = votes.values().map(|vote| vote.nodes).max()?;
         let side = votes_for(winner);
         let host = &winner.node;
-        let latest = votes.values().filter_map(|vote| vote.proceeded_at).max();
         let reason = if side.iter().all(|vote| vote.proceeded_at < latest) {
             format!("its side has proceeded without the side of {host}")
         } else {
