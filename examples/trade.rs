@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
-use headcount::HomeRequires;
 use headcount::actors::{ActorError, Calls, Here, Hosted};
 use headcount_simulations::{Server, ServerResult, Simulation, World, reached, seeds};
 use serde::{Deserialize, Serialize};
@@ -246,7 +245,6 @@ fn main() {
         .nodes(3)
         .tick(Duration::from_millis(20))
         .configure(|config| {
-            config.home_requires = HomeRequires::Majority;
             config.set_cluster_size(3);
             config.data_dir = Some("data".into());
         });

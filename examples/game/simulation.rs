@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::{SinkExt as _, StreamExt as _};
-use headcount::HomeRequires;
 use headcount_simulations::net::{TcpListener, TcpStream};
 use headcount_simulations::{Client, Server, ServerResult, Simulation, reached};
 use serde::Deserialize;
@@ -25,7 +24,6 @@ fn no_star_gives_two_points() {
     let simulation = Simulation::new(0)
         .tick(Duration::from_millis(20))
         .configure(|config| {
-            config.home_requires = HomeRequires::Majority;
             config.set_cluster_size(3);
             config.data_dir = Some("data".into());
         });

@@ -1,8 +1,8 @@
 //! The game: one star shines in each room, and the first player to take it gets a point.
 //!
 //! The star is a number, from which each browser derives its position. A player takes it with a
-//! compare-and-set to the next number. That command is atomic, because it runs on the key's home
-//! node, so a star never awards two points. Points are counters that any server can increment.
+//! compare-and-set to the next number. That command is atomic, because it runs on the
+//! leader, so a star never awards two points. Points are counters that any server can increment.
 
 use headcount::{ClusterPresence, Error, Node, Presence as _};
 use serde_json::{Value, json};

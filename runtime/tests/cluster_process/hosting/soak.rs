@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use actix::prelude::*;
 use futures::future::join_all;
 use headcount::actors::{Calls, Here, Hosted};
-use headcount::{Config, HomeRequires, NodeBuilder, Presence as _, Watching as _};
+use headcount::{Config, NodeBuilder, Presence as _, Watching as _};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
@@ -101,10 +101,8 @@ async fn run_host(args: &str) {
     log.with_max_level(tracing::Level::WARN).init();
     let args: Vec<&str> = args.split(' ').collect();
     let (name, addresses) = (args[0], &args[1..]);
-    // By default, a process that resumes after a pause may run the other hosts' matches too.
     let mut config = Config::default();
     config.name = Some(name.into());
-    config.home_requires = HomeRequires::Majority;
     config.set_cluster_size(3);
     let builder = NodeBuilder::from(config).listen(addresses[name.parse::<usize>().unwrap()]);
     let builder = builder

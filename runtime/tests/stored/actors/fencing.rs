@@ -27,13 +27,17 @@ const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 const DECADE: Duration = Duration::from_hours(10 * 365 * 24);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_any_actors_resume_at_higher_epochs_and_the_lock_is_free() {
-    check_cluster("0.1.9/any", HomeRequires::Any).await;
+async fn the_data_of_any_opens_with_either_setting_at_higher_epochs_and_with_a_free_lock() {
+    for home_requires in [HomeRequires::default(), HomeRequires::Any] {
+        check_cluster("0.1.9/any", home_requires).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_a_majority_actors_resume_at_higher_epochs_and_the_lock_is_free() {
-    check_cluster("0.1.9/majority", HomeRequires::Majority).await;
+async fn the_data_of_majority_opens_with_either_setting_at_higher_epochs_and_with_a_free_lock() {
+    for home_requires in [HomeRequires::default(), HomeRequires::Any] {
+        check_cluster("0.1.9/majority", home_requires).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,7 +5,7 @@
 //! assignment nor the ticket survives a restart, so the tests replace their ids with those of new ones.
 
 use headcount::actors::{ActorError, Found, Matchmaking};
-use headcount::{ClusterPresence, HomeRequires, Presence as _};
+use headcount::{ClusterPresence, Presence as _};
 use headcount_simulations::Simulation;
 use serde::Deserialize;
 use tokio::task::JoinHandle;
@@ -36,10 +36,6 @@ fn run(
         let arena = world.node("n0").matchmaking("arena");
         world.on("n0", async move |presence| scenario(presence, arena).await);
     });
-}
-
-fn with_majority() -> Simulation {
-    simulation(1, 3).configure(|config| config.home_requires = HomeRequires::Majority)
 }
 
 fn queue(arena: &Matchmaking, player: &'static str) -> JoinHandle<Result<Found, ActorError>> {
@@ -91,7 +87,7 @@ fn an_assignment_that_the_stored_server_counts_is_not_subtracted_again() {
 
 #[test]
 fn a_null_offer_is_not_a_match_and_does_not_hide_the_cancellation() {
-    run(with_majority(), async |presence, arena| {
+    run(simulation(1, 3), async |presence, arena| {
         let Cancelled { ticket, entries } = read_json("0.1.7/cancelled.json");
         let ann = queue(&arena, "ann");
         // The matchmaker has yet to start, so it finds the entries as a successor would.

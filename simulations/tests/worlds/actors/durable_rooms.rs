@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use headcount::HomeRequires::{Any, Majority};
 use headcount::actors::ActorError;
 use headcount::actors::durable_rooms::{
     DurableRoom, DurableRooms, RoomEvent, RoomExit, RoomOptions, RoomStatus,
 };
-use headcount::{HomeRequires, Node, Presence as _, Watching as _};
+use headcount::{Node, Presence as _, Watching as _};
 use headcount_simulations::{Simulation, World, seeds};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::saves::full_memory::{LIMIT_BYTES, fill_memory};
 use super::tally::{NODES, run_scenario};
+use crate::actors::split_brain::{PROCEED_TIME, proceeding};
 use crate::inspect::{run_command, secs, value};
 use crate::startup::start_without_absent_nodes;
 
@@ -99,10 +99,9 @@ impl Process {
     }
 }
 
-fn cluster(seed: u64, requires: HomeRequires, capacity: Option<usize>) -> Simulation {
+fn cluster(seed: u64, capacity: Option<usize>) -> Simulation {
     Simulation::new(seed)
         .tick(Duration::from_millis(5))
-        .configure(|config| config.home_requires = requires)
         .node(move |server| async move {
             let name = server.node().me().node.to_string();
             Ok(Process::run(server.node(), &name, capacity).await?)
@@ -275,7 +274,7 @@ fn keys_with(world: &World, node: &str, prefix: &str) -> Vec<String> {
 
 #[test]
 fn a_room_resumes_from_its_final_snapshot_after_a_leave_and_from_its_last_after_a_crash() {
-    run_scenario(cluster(1, Any, None), |world| {
+    run_scenario(cluster(1, None), |world| {
         create(world, "n1", "a", "created").unwrap();
         assert_eq!(host_of("a", "created"), "n1");
         create(world, "n2", "a", "duplicate").unwrap();
@@ -293,8 +292,8 @@ fn a_room_resumes_from_its_final_snapshot_after_a_leave_and_from_its_last_after_
 #[test]
 #[ignore = "slow"]
 fn a_paused_host_never_overwrites_a_room_that_has_moved_and_a_lone_one_loses_nothing() {
-    for (seed, requires) in seeds(0..2).zip([Any, Majority].into_iter().cycle()) {
-        run_scenario(cluster(seed, requires, None), |world| {
+    for seed in seeds(0..2) {
+        run_scenario(cluster(seed, None), |world| {
             create(world, "n0", "a", "saved").unwrap();
             change(world, "n0", "a", "late", false);
             world.pause("n0");
@@ -306,7 +305,7 @@ fn a_paused_host_never_overwrites_a_room_that_has_moved_and_a_lone_one_loses_not
             host_of("a", "saved");
         });
     }
-    run_scenario(cluster(1, Any, None).nodes(1), |world| {
+    run_scenario(cluster(1, None).nodes(1), |world| {
         create(world, "n0", "a", "saved").unwrap();
         change(world, "n0", "a", "late", false);
         world.pause("n0");
@@ -319,7 +318,7 @@ fn a_paused_host_never_overwrites_a_room_that_has_moved_and_a_lone_one_loses_not
 
 #[test]
 fn a_stalled_host_is_reported_keeps_its_rooms_and_adopts_none() {
-    run_scenario(cluster(1, Any, None), |world| {
+    run_scenario(cluster(1, None), |world| {
         watch_event_loops(world, None);
         create(world, "n0", "a", "kept").unwrap();
         let others = ["b", "c", "d", "e"];
@@ -342,7 +341,7 @@ fn a_stalled_host_is_reported_keeps_its_rooms_and_adopts_none() {
 
 #[test]
 fn a_room_leaves_a_stalled_host_only_once() {
-    run_scenario(cluster(1, Any, None), |world| {
+    run_scenario(cluster(1, None), |world| {
         watch_event_loops(world, Some(secs(5)));
         create(world, "n0", "a", "saved").unwrap();
         set_stalled("n0", true);
@@ -364,11 +363,11 @@ fn a_room_leaves_a_stalled_host_only_once() {
 #[ignore = "slow"]
 fn the_majority_sides_room_survives_a_partition_and_is_saved_again() {
     for (seed, lone) in seeds(0..2).zip(["n0", "n1"].into_iter().cycle()) {
-        run_scenario(cluster(seed, Any, None), |world| {
+        run_scenario(proceeding(cluster(seed, None)), |world| {
             create(world, "n0", "a", "before").unwrap();
             let others: Vec<_> = NODES.into_iter().filter(|node| *node != lone).collect();
             world.partition(&[lone], &others);
-            world.run_for(secs(14));
+            world.run_for(PROCEED_TIME);
             assert_eq!(instances("a").len(), 2);
             for (node, _) in instances("a") {
                 let side = if node == lone { "minority" } else { "majority" };
@@ -385,7 +384,7 @@ fn the_majority_sides_room_survives_a_partition_and_is_saved_again() {
 
 #[test]
 fn a_room_that_keeps_throwing_backs_off_and_fails_while_its_neighbour_runs() {
-    run_scenario(cluster(1, Any, None), |world| {
+    run_scenario(cluster(1, None), |world| {
         create(world, "n0", "good", "fine").unwrap();
         create(world, "n0", "bad", THROWS).unwrap();
         world.run_for(secs(15));
@@ -401,7 +400,7 @@ fn a_room_that_keeps_throwing_backs_off_and_fails_while_its_neighbour_runs() {
 
 #[test]
 fn a_room_that_has_ended_a_process_is_not_restored_on_the_last_replica() {
-    run_scenario(cluster(1, Any, None), |world| {
+    run_scenario(cluster(1, None), |world| {
         shut_down(world, "n2");
         for id in ["crashing", "good"] {
             create(world, "n0", id, id).unwrap();
@@ -422,7 +421,7 @@ fn a_room_that_has_ended_a_process_is_not_restored_on_the_last_replica() {
 #[test]
 #[ignore = "slow"]
 fn a_room_fails_after_ending_two_processes_or_losing_unsaved_state_until_it_is_restarted() {
-    run_scenario(cluster(1, Any, None), |world| {
+    run_scenario(cluster(1, None), |world| {
         for id in ["crashing", "unsaved", "good"] {
             create(world, "n0", id, id).unwrap();
         }
@@ -454,7 +453,7 @@ fn a_room_fails_after_ending_two_processes_or_losing_unsaved_state_until_it_is_r
 
 #[test]
 fn a_room_that_could_not_be_restored_is_tried_again_every_ten_seconds() {
-    run_scenario(cluster(1, Any, None).nodes(1), |world| {
+    run_scenario(cluster(1, None).nodes(1), |world| {
         UNREADABLE.set(2);
         create(world, "n0", "a", "state").unwrap();
         assert_eq!(status(world, "n0", "a"), RoomStatus::Unclaimed);
@@ -471,7 +470,7 @@ fn a_room_that_could_not_be_restored_is_tried_again_every_ten_seconds() {
 
 #[test]
 fn full_and_draining_hosts_create_rooms_elsewhere_until_none_has_room() {
-    run_scenario(cluster(1, Any, Some(1)), |world| {
+    run_scenario(cluster(1, Some(1)), |world| {
         let draining = process("n2").unwrap();
         world.on("n2", async move |_| draining.handle.drain().await);
         world.run_for(secs(1));
@@ -486,7 +485,7 @@ fn full_and_draining_hosts_create_rooms_elsewhere_until_none_has_room() {
 
 #[test]
 fn rooms_are_rebalanced_with_their_state() {
-    run_scenario(cluster(1, Any, None), |world| {
+    run_scenario(cluster(1, None), |world| {
         let ids: Vec<_> = (0..24).map(|id| id.to_string()).collect();
         for id in &ids {
             create(world, "n0", id, id).unwrap();
@@ -503,7 +502,7 @@ fn rooms_are_rebalanced_with_their_state() {
 #[test]
 #[ignore = "slow"]
 fn only_the_rooms_without_a_running_host_wait_for_a_missing_data_file() {
-    let simulation = cluster(1, Any, None).configure(|it| it.data_dir = Some("data".into()));
+    let simulation = cluster(1, None).configure(|it| it.data_dir = Some("data".into()));
     run_scenario(simulation, |world| {
         create(world, "n2", "a", "stored").unwrap();
         store_old_room(
@@ -538,7 +537,7 @@ fn only_the_rooms_without_a_running_host_wait_for_a_missing_data_file() {
 #[test]
 #[ignore = "slow"]
 fn rooms_of_release_0_1_3_are_migrated_once_they_have_no_host() {
-    run_scenario(cluster(1, Any, None), |world| {
+    run_scenario(cluster(1, None), |world| {
         renew_old_lease(world, "n0", 10);
         let interrupted = "headcount:migrating:game";
         for (id, name, term) in [
@@ -570,7 +569,7 @@ fn rooms_of_release_0_1_3_are_migrated_once_they_have_no_host() {
 #[ignore = "slow"]
 fn a_node_that_fails_at_any_step_of_a_migration_loses_no_room() {
     for step in 0..12 {
-        run_scenario(cluster(step, Any, None), |world| {
+        run_scenario(cluster(step, None), |world| {
             renew_old_lease(world, "n2", 0);
             store_old_room(world, "n2", "a", Some(old_claim("a", "game", Some("old"))));
             let claim = |world: &World| value(world, "n2", &format!("{OLD_PREFIX}claim:a"));
@@ -604,7 +603,7 @@ fn a_node_that_fails_at_any_step_of_a_migration_loses_no_room() {
 #[ignore = "slow"]
 fn a_confirmed_save_of_a_room_is_on_its_backup_nodes_or_on_all() {
     for needs_all_nodes in [false, true] {
-        run_scenario(cluster(1, Any, None).nodes(5), |world| {
+        run_scenario(cluster(1, None).nodes(5), |world| {
             create(world, "n0", "a", "first").unwrap();
             assert!(save_and_confirm(world, "n0", "second", needs_all_nodes));
 
@@ -631,23 +630,27 @@ fn a_confirmed_save_of_a_room_is_on_its_backup_nodes_or_on_all() {
 
 #[test]
 fn an_awaited_save_of_a_room_is_confirmed_only_on_the_larger_side() {
-    run_scenario(cluster(1, Any, None), |world| {
-        create(world, "n0", "a", "first").unwrap();
+    run_scenario(cluster(1, None), |world| {
+        create(world, "n2", "a", "first").unwrap();
         world.partition(&["n2"], &["n0", "n1"]);
-        world.until("both sides run it", secs(9), |_| instances("a").len() == 2);
         assert!(!save_and_confirm(world, "n2", "discarded", true));
-        assert!(save_and_confirm(world, "n0", "kept", true));
+        world.run_for(secs(6));
+        let (next, _) = instances("a")
+            .into_iter()
+            .find(|(node, _)| *node != "n2")
+            .unwrap();
+        assert!(save_and_confirm(world, next, "kept", true));
     });
 }
 
 #[test]
 fn an_awaited_save_of_a_room_survives_if_its_host_is_paused_through_the_heal() {
-    run_scenario(cluster(1, Any, None), |world| {
+    run_scenario(proceeding(cluster(1, None)), |world| {
         create(world, "n0", "a", "first").unwrap();
         world.partition(&["n2"], &["n0", "n1"]);
-        assert!((0..9).any(|_| save_and_confirm(world, "n0", "kept", true)));
+        world.until("n2 runs it", PROCEED_TIME, |_| instances("a").len() == 2);
+        assert!(save_and_confirm(world, "n0", "kept", true));
         world.pause("n0");
-        world.until("n2 runs it", secs(9), |_| instances("a").len() == 2);
         world.heal();
         world.run_for(secs(8));
         world.resume("n0");
@@ -660,7 +663,7 @@ fn an_awaited_save_of_a_room_survives_if_its_host_is_paused_through_the_heal() {
 fn at_the_memory_limit_a_room_is_saved_unless_it_keeps_growing() {
     // With four nodes, a snapshot first goes to the backup nodes.
     for nodes in [3, 4] {
-        let simulation = cluster(1, Any, None)
+        let simulation = cluster(1, None)
             .nodes(nodes)
             .configure(|config| config.limits.max_memory_bytes = LIMIT_BYTES);
         run_scenario(simulation, |world| {
@@ -675,7 +678,7 @@ fn at_the_memory_limit_a_room_is_saved_unless_it_keeps_growing() {
 
 #[test]
 fn an_unpolled_confirmation_does_not_block_later_ones() {
-    run_scenario(cluster(1, Majority, None), |world| {
+    run_scenario(cluster(1, None), |world| {
         create(world, "n0", "a", "created").unwrap();
         let host = host_of("a", "created");
         with_room(world, host, "a", |room, _| {

@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
 use futures::future::join_all;
-use headcount::HomeRequires::{Any, Majority};
 use headcount::players::LeaderboardEntry;
 use headcount::{Error, Node, Presence as _, Watching as _};
 use headcount_simulations::{Simulation, World};
@@ -12,6 +11,7 @@ use rand::RngExt as _;
 use tokio::time::{sleep, timeout};
 
 use super::tally::{NODES, TallyCommand, ask, cluster, create, run_default, run_scenario};
+use crate::actors::split_brain::{PROCEED_TIME, proceeding};
 use crate::inspect::{field, secs};
 use crate::membership::log::{capture_warnings, warnings_with};
 use crate::tasks::{spawn, wait_for_task};
@@ -178,40 +178,38 @@ fn more_concurrent_awards_than_a_batch_holds_count_once_each() {
 
 #[test]
 fn at_a_thousand_awards_a_second_no_node_starves() {
-    for requires in [Any, Majority] {
-        run_scenario(cluster(1, requires), |world| {
-            let mut tasks = VecDeque::new();
-            let start = world.now();
-            for round in 0..100 {
-                for (at, node) in (0..).zip(NODES) {
-                    let first = (round * 3 + at) * 10;
-                    let award = async move |node| award_all(node, first..first + 10).await;
-                    tasks.push_back((world.now(), spawn(world, node, award)));
-                }
-                let next_round = start + secs(3) / 100 * (round + 1);
-                world.run_for(next_round.saturating_sub(world.now()));
-                tasks.retain(|(_, task)| !task.is_finished());
-                let waited = tasks.front().map(|(at, _)| world.now().abs_diff(*at));
-                assert!(waited < Some(secs(2)), "{requires:?}, round {round}");
+    run_scenario(cluster(1), |world| {
+        let mut tasks = VecDeque::new();
+        let start = world.now();
+        for round in 0..100 {
+            for (at, node) in (0..).zip(NODES) {
+                let first = (round * 3 + at) * 10;
+                let award = async move |node| award_all(node, first..first + 10).await;
+                tasks.push_back((world.now(), spawn(world, node, award)));
             }
-            assert_eq!(world.now(), start + secs(3), "3,000 awards in 3 s");
-            for (_, task) in tasks {
-                wait_for_task(world, task);
-            }
-            assert_points(world, 3000);
-            assert!(keys(world, "headcount:turns:").is_empty());
-        });
-    }
+            let next_round = start + secs(3) / 100 * (round + 1);
+            world.run_for(next_round.saturating_sub(world.now()));
+            tasks.retain(|(_, task)| !task.is_finished());
+            let waited = tasks.front().map(|(at, _)| world.now().abs_diff(*at));
+            assert!(waited < Some(secs(2)), "round {round}");
+        }
+        assert_eq!(world.now(), start + secs(3), "3,000 awards in 3 s");
+        for (_, task) in tasks {
+            wait_for_task(world, task);
+        }
+        assert_points(world, 3000);
+        assert!(keys(world, "headcount:turns:").is_empty());
+    });
 }
 
-/// One of the victims is the record's home node. The slow link keeps the victim's receipts from the
+/// One of the victims is the leader. The slow link keeps the victim's receipts from the
 /// node that retries.
 #[test]
 #[ignore = "slow"]
 fn awards_that_a_crash_interrupts_at_any_step_count_once_when_retried() {
     for (at, victim) in NODES.into_iter().enumerate() {
         let retrier = NODES[(at + 1) % 3];
-        run_scenario(cluster(1, Majority), |world| {
+        run_scenario(cluster(1), |world| {
             let mut total = 0;
             for delay_ms in (0..300).step_by(60) {
                 world.slow_link(victim, retrier, secs(1) / 10..secs(1) / 5);
@@ -559,7 +557,7 @@ fn a_field_that_replicates_slowly_is_not_mistaken_for_a_deletion() {
 
 #[test]
 fn first_awards_that_a_crash_interrupts_count_once_when_retried() {
-    run_scenario(cluster(1, Majority), |world| {
+    run_scenario(cluster(1), |world| {
         let players = || (0..40).map(|id: u64| (id, id.to_string()));
         drop(spawn(world, "n0", async move |node| {
             let wins = node.leaderboard("wins").await.unwrap();
@@ -669,19 +667,41 @@ fn an_award_continues_from_a_score_that_was_written_directly_and_still_counts_on
 #[ignore = "slow"]
 fn awards_on_both_sides_of_a_partition_are_reported_once() {
     capture_warnings();
-    run_default(|world| {
+    run_scenario(proceeding(cluster(1)), |world| {
         let warnings = || warnings_with(r#"for "ann" on the leaderboard "wins""#).len();
         for (id, node) in (0..).zip(NODES) {
             run_awards(world, node, id..id + 1);
         }
         world.partition(&["n0"], &["n1", "n2"]);
-        world.run_for(secs(6));
+        world.run_for(PROCEED_TIME);
         run_awards(world, "n0", 3..4);
         run_awards(world, "n1", 4..5);
         assert_eq!(warnings(), 0);
         world.heal();
         world.run_for(secs(30));
         assert_eq!(warnings(), NODES.len());
+    });
+}
+
+#[test]
+fn without_a_leader_an_award_fails_at_once_and_counts_when_it_is_repeated_after_the_heal() {
+    run_default(|world| {
+        run_awards(world, "n2", 0..1);
+        world.partition(&["n2"], &["n0", "n1"]);
+        world.run_for(secs(5));
+        let award = async |node: Node| {
+            node.leaderboard("wins")
+                .await?
+                .award("ann", "late", 1)
+                .await
+        };
+        let refused = spawn(world, "n2", award);
+        world.until("the refusal", secs(1) / 10, |_| refused.is_finished());
+        let refused = wait_for_task(world, refused);
+        assert!(matches!(refused, Err(Error::TryAgain(_))), "{refused:?}");
+        crate::actors::guild::heal(world);
+        let repeated = spawn(world, "n2", award);
+        assert_eq!(wait_for_task(world, repeated), Ok(2));
     });
 }
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::join_all;
-use headcount::HomeRequires::{self, Any, Majority};
 use headcount::{Lock, Node, Presence as _};
 use headcount_simulations::{Simulation, World, seeds};
 use tokio::time::{Instant, sleep};
@@ -18,13 +17,12 @@ const fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
-fn cluster(seed: u64, requires: HomeRequires) -> Simulation {
-    let simulation = Simulation::new(seed).tick(ms(5)).latency(ms(1)..ms(3));
-    simulation.configure(|config| config.home_requires = requires)
+fn cluster(seed: u64) -> Simulation {
+    Simulation::new(seed).tick(ms(5)).latency(ms(1)..ms(3))
 }
 
 /// Starts all nodes. Each holds the lock with its own name, and so has a lease.
-fn start(world: &mut World) -> Vec<Rc<Lock>> {
+pub(super) fn start(world: &mut World) -> Vec<Rc<Lock>> {
     world.start_all();
     let nodes: Vec<_> = world.running().into_iter().map(String::from).collect();
     let locks = nodes.iter().map(|it| hold(world, it, it)).collect();
@@ -32,33 +30,19 @@ fn start(world: &mut World) -> Vec<Rc<Lock>> {
     locks
 }
 
-fn hold(world: &mut World, node: &str, name: &str) -> Rc<Lock> {
+pub(super) fn hold(world: &mut World, node: &str, name: &str) -> Rc<Lock> {
     let name = name.to_owned();
     let task = spawn(world, node, async |node| node.lock(name).await.unwrap());
     Rc::new(wait_for_task(world, task))
 }
 
-fn is_held(world: &mut World, node: &str, lock: &Rc<Lock>) -> bool {
+pub(super) fn is_held(world: &mut World, node: &str, lock: &Rc<Lock>) -> bool {
     let lock = Rc::clone(lock);
     world.on(node, async move |_| lock.is_held())
 }
 
-/// The name of a lock that has this home node, while all nodes are healthy.
-fn lock_with_home(world: &World, home: &str) -> String {
-    let members = world.node(home).members().current();
-    let has_home = |name: &String| {
-        let nodes = members.iter().map(|(member, _)| &member.node);
-        let key = format!("headcount:lock:1:{name}");
-        headcount_cluster::home(key.as_bytes(), nodes).is_some_and(|it| it.as_str() == home)
-    };
-    (0..100)
-        .map(|it| format!("job:{it}"))
-        .find(has_home)
-        .unwrap()
-}
-
-/// The three nodes, beginning with the leader if there is one.
-fn leader_first(world: &World) -> [&'static str; 3] {
+/// The three nodes, beginning with the leader.
+pub(super) fn leader_first(world: &World) -> [&'static str; 3] {
     let leader = world.node("n0").leader();
     let mut nodes = NODES;
     nodes.sort_by_key(|node| leader.as_ref().is_none_or(|it| it.as_str() != *node));
@@ -73,7 +57,7 @@ fn healthy_nodes_keep_their_locks_beside_a_deaf_node_or_a_broken_link() {
     // Either end of a broken link may be excluded, and then counts as the sick node.
     for (fault, ends) in [(deaf as fn(&mut World), &[0][..]), (broken_link, &[0, 2])] {
         for seed in seeds(0..7) {
-            cluster(seed, Any).tick(ms(10)).run(|world| {
+            cluster(seed).tick(ms(10)).run(|world| {
                 let locks = start(world);
                 world.run_for(ms(seed * 130 % 1000));
                 fault(world);
@@ -89,10 +73,10 @@ fn healthy_nodes_keep_their_locks_beside_a_deaf_node_or_a_broken_link() {
 #[ignore = "slow"]
 fn healthy_nodes_keep_their_locks_and_pass_them_on_beside_a_saturated_node() {
     for seed in seeds(0..2) {
-        let simulation = cluster(seed, Any).tick(ms(10)).bandwidth("n2", 125_000);
+        let simulation = cluster(seed).tick(ms(10)).bandwidth("n2", 125_000);
         simulation.run(|world| {
             let locks = start(world);
-            let name = lock_with_home(world, "n0");
+            let name = "job";
             for writer in ["n0", "n1"] {
                 spawn(world, writer, async move |node| {
                     for _ in 0..250 {
@@ -104,20 +88,20 @@ fn healthy_nodes_keep_their_locks_and_pass_them_on_beside_a_saturated_node() {
             world.run_for(secs(40));
             assert!(is_held(world, "n0", &locks[0]));
             assert!(is_held(world, "n1", &locks[1]));
-            let held = hold(world, "n0", &name);
+            let held = hold(world, "n0", name);
             let began = world.now();
             drop(held);
-            let _next = hold(world, "n1", &name);
+            let _next = hold(world, "n1", name);
             assert!(world.now() < began + ms(150), "{began:?} {:?}", world.now());
         });
     }
 }
 
-/// Gossip passes, so this is not a partition, and the holder still serves as a home node for a while.
+/// Gossip passes, so this is not a partition.
 #[test]
 fn a_holder_whose_renewals_reach_nobody_loses_its_lock_before_the_next_has_it() {
     for seed in seeds(0..3) {
-        cluster(seed, Any).run(|world| {
+        cluster(seed).run(|world| {
             let locks = start(world);
             for other in ["n0", "n1"] {
                 world.reject_tcp("n2", other);
@@ -130,33 +114,35 @@ fn a_holder_whose_renewals_reach_nobody_loses_its_lock_before_the_next_has_it() 
 }
 
 #[test]
-fn the_survivor_of_two_nodes_keeps_its_lock_without_a_second_copy() {
+fn the_leader_of_two_nodes_keeps_its_lock_when_the_other_fails() {
     for fail in [World::pause as fn(&mut World, &str), World::crash] {
-        cluster(1, Any).nodes(2).run(|world| {
+        cluster(1).nodes(2).run(|world| {
             let locks = start(world);
-            fail(world, "n1");
+            let leader = usize::from(leader_first(world)[0] == "n1");
+            fail(world, NODES[1 - leader]);
             world.run_for(secs(10));
-            assert!(is_held(world, "n0", &locks[0]));
+            assert!(is_held(world, NODES[leader], &locks[leader]));
         });
     }
 }
 
 #[test]
-fn a_holder_that_cannot_reach_the_home_node_releases_its_lock_with_its_writes() {
-    for (holder, home) in [("n2", "n3"), ("n3", "n2")] {
+fn a_holder_that_cannot_reach_the_leader_releases_its_lock_with_its_writes() {
+    for follower in [1, 2] {
         // Before and after one end of the link is excluded.
-        for (broken_for, bound) in [(secs(0), secs(3)), (secs(10), secs(1))] {
-            cluster(1, Any).nodes(4).run(|world| {
+        for (broken_for, bound) in [(secs(0), secs(5)), (secs(10), secs(1))] {
+            cluster(1).nodes(4).run(|world| {
                 start(world);
-                let name = lock_with_home(world, home);
-                let held = hold(world, holder, &name);
-                world.partition(&[holder], &[home]);
+                let nodes = leader_first(world);
+                let (name, holder) = ("job", nodes[follower]);
+                let held = hold(world, holder, name);
+                world.partition(&[holder], &[nodes[0]]);
                 world.run_for(broken_for);
                 world.on(holder, async move |presence| {
                     presence.set("result", "done").await.unwrap();
                     drop(held);
                 });
-                let next = spawn(world, "n0", async |node| {
+                let next = spawn(world, nodes[3 - follower], async move |node| {
                     let _lock = node.lock(name).await.unwrap();
                     node.presence().get("result").await.unwrap()
                 });
@@ -172,7 +158,7 @@ fn a_holder_that_cannot_reach_the_home_node_releases_its_lock_with_its_writes() 
 fn waiters_at_a_broken_link_block_no_free_lock() {
     let names = || (0..24).map(|it| format!("job:{it}"));
     for seed in seeds(0..2) {
-        cluster(seed, Any).nodes(4).tick(ms(10)).run(|world| {
+        cluster(seed).nodes(4).tick(ms(10)).run(|world| {
             start(world);
             world.partition(&["n2"], &["n3"]);
             world.run_for(secs(10));
@@ -199,27 +185,27 @@ fn waiters_at_a_broken_link_block_no_free_lock() {
 
 #[test]
 fn a_release_does_not_wait_for_a_paused_node() {
-    for requires in [Any, Majority] {
-        cluster(1, requires).run(|world| {
-            start(world);
-            let [home, holder, sick] = leader_first(world);
-            let name = lock_with_home(world, home);
-            let held = hold(world, holder, &name);
-            world.pause(sick);
-            world.on(holder, async move |presence| {
-                presence.set("result", "done").await.unwrap();
-                drop(held);
-            });
-            let next = spawn(world, home, async |node| node.lock(name).await.unwrap());
-            world.until("the lock passes on", ms(150), |_| next.is_finished());
-            assert_eq!(value(world, home, "result").unwrap(), "done");
+    cluster(1).run(|world| {
+        start(world);
+        let [leader, holder, sick] = leader_first(world);
+        let name = "job";
+        let held = hold(world, holder, name);
+        world.pause(sick);
+        world.on(holder, async move |presence| {
+            presence.set("result", "done").await.unwrap();
+            drop(held);
         });
-    }
+        let next = spawn(world, leader, async move |node| {
+            node.lock(name).await.unwrap()
+        });
+        world.until("the lock passes on", ms(150), |_| next.is_finished());
+        assert_eq!(value(world, leader, "result").unwrap(), "done");
+    });
 }
 
 #[test]
 fn a_leaving_node_releases_its_lease_beside_a_paused_node() {
-    cluster(1, Any).run(|world| {
+    cluster(1).run(|world| {
         let _locks = start(world);
         world.pause("n2");
         spawn(world, "n0", async |node| {
@@ -236,7 +222,7 @@ fn a_leaving_node_releases_its_lease_beside_a_paused_node() {
 #[test]
 fn a_paused_waiter_is_skipped_and_is_served_after_it_resumes() {
     for is_queued in [true, false] {
-        cluster(1, Majority).run(|world| {
+        cluster(1).run(|world| {
             start(world);
             let [holder, healthy, sick] = leader_first(world);
             let held = hold(world, holder, "boss");
@@ -263,7 +249,7 @@ fn a_paused_waiter_is_skipped_and_is_served_after_it_resumes() {
 
 #[test]
 fn awards_wait_only_once_for_the_turn_of_a_paused_node() {
-    cluster(1, Majority).run(|world| {
+    cluster(1).run(|world| {
         start(world);
         let [_, healthy, sick] = leader_first(world);
         let lock = value(world, sick, &format!("headcount:lock:1:{sick}")).unwrap();
@@ -290,22 +276,23 @@ fn awards_wait_only_once_for_the_turn_of_a_paused_node() {
 #[test]
 fn an_unpolled_call_gives_up_a_free_lock_and_never_shares_it() {
     for waits in [true, false] {
-        cluster(1, Any).run(|world| {
+        cluster(1).run(|world| {
             start(world);
-            let name = lock_with_home(world, "n2");
-            let wanted = name.clone();
+            let name = "job";
             let stalled = spawn(world, "n0", async move |node| {
                 let mut call = if waits {
-                    node.lock(wanted).map(|it| it.map(Some)).boxed_local()
+                    node.lock(name).map(|it| it.map(Some)).boxed_local()
                 } else {
-                    node.try_lock(wanted).boxed_local()
+                    node.try_lock(name).boxed_local()
                 };
                 assert!((&mut call).now_or_never().is_none());
                 sleep(secs(2)).await;
                 call.await.unwrap().is_some()
             });
             world.run_for(ms(100));
-            let next = spawn(world, "n1", async |node| node.lock(name).await.unwrap());
+            let next = spawn(world, "n1", async move |node| {
+                node.lock(name).await.unwrap()
+            });
             world.until("the lock passes on", ms(500), |_| next.is_finished());
             world.run_for(secs(3));
             assert_eq!(stalled.is_finished(), !waits);
@@ -317,7 +304,7 @@ fn an_unpolled_call_gives_up_a_free_lock_and_never_shares_it() {
 
 #[test]
 fn many_unpolled_waiters_delay_the_queue_once_and_the_others_keep_their_order() {
-    cluster(1, Any).run(|world| {
+    cluster(1).run(|world| {
         start(world);
         let held = hold(world, "n2", "boss");
         world.run_for(ms(50));
@@ -346,7 +333,7 @@ fn many_unpolled_waiters_delay_the_queue_once_and_the_others_keep_their_order() 
 #[test]
 fn a_call_that_is_rarely_polled_gets_the_lock() {
     for (interval, expected_polls) in [(ms(480), 2), (ms(520), 3), (secs(3), 5)] {
-        cluster(1, Any).nodes(1).run(|world| {
+        cluster(1).nodes(1).run(|world| {
             start(world);
             let task = spawn(world, "n0", async move |node| {
                 let mut call = node.lock("boss").boxed_local();
@@ -363,7 +350,7 @@ fn a_call_that_is_rarely_polled_gets_the_lock() {
 
 #[test]
 fn an_unpolled_award_or_first_lock_blocks_no_other_caller() {
-    cluster(1, Any).run(|world| {
+    cluster(1).run(|world| {
         world.start_all();
         let task = spawn(world, "n0", async |node| {
             let board = node.leaderboard("board").await.unwrap();

@@ -1,6 +1,5 @@
 //! Locks that are released when their node is gone.
 
-use headcount::HomeRequires::Majority;
 use headcount::{Error, Lock, Node, Presence as _, Watching as _};
 use headcount_simulations::{Simulation, World};
 use tokio::task::JoinHandle;
@@ -45,8 +44,8 @@ fn holders_take_turns_and_each_reads_what_the_last_wrote() {
 fn a_lock_is_held_while_its_node_lives_and_released_when_it_is_gone() {
     let leave = |world: &mut World, node: &str| drop(world.leave(node));
     for (end, seconds) in [
-        (World::crash as fn(&mut World, &str), 7),
-        (World::pause, 7),
+        (World::crash as fn(&mut World, &str), 1),
+        (World::pause, 5),
         (leave, 1),
     ] {
         run_default(|world| {
@@ -63,8 +62,8 @@ fn a_lock_is_held_while_its_node_lives_and_released_when_it_is_gone() {
 }
 
 #[test]
-fn with_majority_a_holder_that_is_cut_off_knows_before_the_next_has_the_lock() {
-    run_scenario(cluster(1, Majority), |world| {
+fn a_holder_that_is_cut_off_knows_before_the_next_has_the_lock() {
+    run_scenario(cluster(1), |world| {
         let first = spawn(world, "n0", lock);
         let (held, next) = (wait_for_task(world, first), spawn(world, "n1", lock));
         world.partition(&["n0"], &["n1", "n2"]);
@@ -93,24 +92,6 @@ fn an_acquire_cancelled_at_any_step_leaves_the_lock_free() {
             });
             wait_for_task(world, task);
         }
-    });
-}
-
-/// A heal does this if the acquisition has also run on the other side.
-#[test]
-fn a_released_lock_that_comes_back_is_released_again() {
-    run_default(|world| {
-        let held = hold(world, "n0");
-        world.run_for(secs(1));
-        let copy = value(world, "n1", "headcount:lock:1:boss").unwrap();
-        drop(held);
-        world.run_for(secs(1));
-        world
-            .node("n1")
-            .immediate()
-            .set("headcount:lock:1:boss", copy)
-            .unwrap();
-        let _next = hold(world, "n1");
     });
 }
 
@@ -169,7 +150,7 @@ fn nodes_that_lock_in_a_loop_get_equal_turns() {
             }
             turns
         };
-        // Until the others' tickets have arrived, the home node would have the lock to itself.
+        // Until the others' tickets have arrived, the leader would have the lock to itself.
         let held = hold(world, "n0");
         let tasks = NODES.map(|node| spawn(world, node, count_turns));
         world.run_for(secs(1) / 2);
@@ -221,7 +202,7 @@ fn a_waiter_whose_node_fails_blocks_the_queue_for_less_than_its_lease() {
 
 #[test]
 fn a_waiter_that_was_paused_beyond_its_lease_keeps_its_place() {
-    run_scenario(cluster(1, Majority), |world| {
+    run_scenario(cluster(1), |world| {
         let held = hold(world, "n0");
         // A node that does not see the holder yet asks the leader first, and enqueues only then.
         world.run_for(secs(1));

@@ -1,7 +1,6 @@
 //! Awards that are concurrent with the deletion of their leaderboard.
 
 use futures::future::join_all;
-use headcount::HomeRequires::{Any, Majority};
 use headcount::Presence as _;
 use headcount_simulations::World;
 use tokio::time::sleep;
@@ -40,13 +39,8 @@ fn points(world: &mut World, node: &str) -> Vec<i64> {
 #[test]
 #[ignore = "slow"]
 fn no_old_score_survives_a_deletion_and_no_new_one_is_lost() {
-    for (home_requires, awards_again) in [
-        (Any, false),
-        (Any, true),
-        (Majority, false),
-        (Majority, true),
-    ] {
-        run_scenario(cluster(1, home_requires), |world| {
+    for awards_again in [false, true] {
+        run_scenario(cluster(1), |world| {
             award_all(world, "n0", "old", 900);
             world.slow_link("n0", "n1", secs(1) / 20..secs(1) / 20);
             let deletion = spawn(world, "n1", async |node| {
@@ -146,7 +140,7 @@ fn scores_that_are_written_back_after_a_deletion_stay() {
 
 #[test]
 fn scores_that_are_written_while_the_old_records_are_deleted_stay() {
-    run_scenario(cluster(1, Majority), |world| {
+    run_scenario(cluster(1), |world| {
         award_all(world, "n0", "old", 900);
         for (from, to) in [("n0", "n1"), ("n1", "n2"), ("n2", "n0")] {
             world.slow_link(from, to, secs(1) / 20..secs(1) / 20);

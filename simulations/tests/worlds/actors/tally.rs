@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures::{FutureExt as _, StreamExt as _};
 use headcount::actors::{ActorError, Actors, Calls, Here, Hosted, Update};
-use headcount::{HomeRequires, Node, Watching as _};
+use headcount::{Node, Watching as _};
 use headcount_simulations::{Simulation, World};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -189,10 +189,9 @@ impl Handler<TallyCommand> for Tally {
 }
 
 /// Three hosts.
-pub(crate) fn cluster(seed: u64, requires: HomeRequires) -> Simulation {
-    let simulation = Simulation::new(seed).tick(Duration::from_millis(5));
-    simulation
-        .configure(|config| config.home_requires = requires)
+pub(crate) fn cluster(seed: u64) -> Simulation {
+    Simulation::new(seed)
+        .tick(Duration::from_millis(5))
         .node(async |server| {
             let _hosting = tallies(server.node()).host().await?;
             std::future::pending().await
@@ -209,7 +208,7 @@ pub(crate) fn run_scenario(simulation: Simulation, scenario: impl FnOnce(&mut Wo
 
 /// Runs a scenario with one seed and the default settings.
 pub(crate) fn run_default(scenario: impl FnOnce(&mut World) + Send) {
-    run_scenario(cluster(1, HomeRequires::Any), scenario);
+    run_scenario(cluster(1), scenario);
 }
 
 pub(crate) fn tallies(node: &Node) -> Actors<Tally> {

@@ -1,6 +1,5 @@
 //! A cancellation holds, whatever happens to the ticket's node and to its matchmaker.
 
-use headcount::HomeRequires;
 use headcount::actors::{ActorError, MatchStatus, ServerOptions};
 use headcount_simulations::World;
 
@@ -57,25 +56,21 @@ fn a_ticket_can_be_cancelled_while_its_node_is_down() {
 
 #[test]
 fn a_confirmed_cancellation_survives_its_matchmaker() {
-    for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        let simulation = simulation(1).configure(|it| it.home_requires = requires);
-        run_scenario(simulation, |world| {
-            queue(world, "n0", duel, "first").abort();
-            let party = queue(world, "n1", duel, "ann bob");
-            assert_eq!(matchmaker_first(world)[0], "n0");
-            world.cut("n0", "n1");
-            assert!(cancel_ann(world, "n2"));
-            world.power_off("n0");
-            let _matches = serve(world, "n2", ServerOptions::new("s"));
-            assert_eq!(wait_for_task(world, party), Err(cancelled()));
-        });
-    }
+    run(|world| {
+        queue(world, "n0", duel, "first").abort();
+        let party = queue(world, "n1", duel, "ann bob");
+        assert_eq!(matchmaker_first(world)[0], "n0");
+        world.cut("n0", "n1");
+        assert!(cancel_ann(world, "n2"));
+        world.power_off("n0");
+        let _matches = serve(world, "n2", ServerOptions::new("s"));
+        assert_eq!(wait_for_task(world, party), Err(cancelled()));
+    });
 }
 
 #[test]
 fn a_matchmaker_that_was_just_cut_off_confirms_no_cancellation() {
-    let simulation = simulation(1).configure(|it| it.home_requires = HomeRequires::Majority);
-    run_scenario(simulation, |world| {
+    run(|world| {
         queue(world, "n0", duel, "first").abort();
         let party = queue(world, "n1", duel, "ann bob");
         world.partition(&["n0"], &["n1", "n2"]);
@@ -91,7 +86,6 @@ fn a_matchmaker_that_was_just_cut_off_confirms_no_cancellation() {
 #[test]
 fn a_side_without_most_voters_confirms_no_cancellation() {
     let simulation = simulation(1).nodes(5).configure(|it| {
-        it.home_requires = HomeRequires::Majority;
         it.voters = ["n0", "n1", "n2"].map(String::from).into();
     });
     run_scenario(simulation, |world| {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::join_all;
+use headcount::Presence as _;
 use headcount::actors::ActorError;
-use headcount::{HomeRequires, Presence as _};
 use headcount_simulations::{World, seeds};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -105,7 +105,7 @@ fn a_player_leaves_the_queue_by_a_drop_by_a_later_ticket_and_with_the_node() {
 
 /// Every tenth player cancels, and the matchmaker's host crashes while players are arriving.
 fn check_crowd(seed: u64, count: u64) {
-    run_scenario(cluster(seed, HomeRequires::Any), |world| {
+    run_scenario(cluster(seed), |world| {
         let [host, others @ ..] = matchmaker_first(world);
         let waiting = [0, 1].map(|first| {
             spawn(world, others[first], async move |node| {
@@ -208,8 +208,8 @@ fn cancel(
 }
 
 #[test]
-fn with_majority_a_cancellation_holds_against_the_offer_of_a_matchmaker_that_was_cut_off() {
-    run_scenario(cluster(1, HomeRequires::Majority), |world| {
+fn a_cancellation_holds_against_the_offer_of_a_matchmaker_that_was_cut_off() {
+    run_scenario(cluster(1), |world| {
         let ([host, other, _], ann) = cut_off_with_an_offer(world);
         let on_minority_side = cancel(world, host, "ann");
         world.run_for(secs(7));
@@ -226,8 +226,8 @@ fn with_majority_a_cancellation_holds_against_the_offer_of_a_matchmaker_that_was
 }
 
 #[test]
-fn with_majority_a_cancellation_holds_against_that_offer_after_a_second_failover() {
-    run_scenario(cluster(1, HomeRequires::Majority), |world| {
+fn a_cancellation_holds_against_that_offer_after_a_second_failover() {
+    run_scenario(cluster(1), |world| {
         let ([_, others @ ..], ann) = cut_off_with_an_offer(world);
         world.run_for(secs(7));
         let cancelling = cancel(world, others[0], "ann");
@@ -244,9 +244,9 @@ fn with_majority_a_cancellation_holds_against_that_offer_after_a_second_failover
 }
 
 #[test]
-fn with_majority_an_offer_holds_against_the_cancellation_of_a_matchmaker_that_was_cut_off() {
+fn an_offer_holds_against_the_cancellation_of_a_matchmaker_that_was_cut_off() {
     for clock_ahead_ms in [0, 30_000] {
-        run_scenario(cluster(1, HomeRequires::Majority), |world| {
+        run_scenario(cluster(1), |world| {
             let [host, others @ ..] = matchmaker_first(world);
             world.set_clock(host, clock_ahead_ms);
             let ann = queue(world, others[0], 2, "ann", 0);
@@ -267,10 +267,10 @@ fn with_majority_an_offer_holds_against_the_cancellation_of_a_matchmaker_that_wa
 }
 
 #[test]
-fn with_majority_an_offer_that_was_cut_off_is_made_after_the_heal() {
+fn an_offer_that_was_cut_off_is_made_after_the_heal() {
     // The matchmaker keeps its lease through the short partition only.
     for seconds in [1, 8] {
-        run_scenario(cluster(1, HomeRequires::Majority), |world| {
+        run_scenario(cluster(1), |world| {
             let (_, ann) = cut_off_with_an_offer(world);
             world.run_for(secs(seconds));
             assert!(!ann.is_finished());
@@ -281,8 +281,8 @@ fn with_majority_an_offer_that_was_cut_off_is_made_after_the_heal() {
 }
 
 #[test]
-fn with_majority_an_offer_that_arrives_at_the_heal_does_not_keep_a_player_in_the_queue() {
-    run_scenario(cluster(1, HomeRequires::Majority), |world| {
+fn an_offer_that_arrives_at_the_heal_does_not_keep_a_player_in_the_queue() {
+    run_scenario(cluster(1), |world| {
         let ([_, other, _], ann) = cut_off_with_an_offer(world);
         world.run_for(secs(8));
         world.heal();

@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use headcount::HomeRequires;
 use headcount::actors::{
     ActorError, Assignment, Found, MatchStatus, Matchmaking, Pool, ServerMatch, ServerOptions,
     Ticket,
@@ -483,65 +482,60 @@ fn a_server_that_extends_its_assignment_has_up_to_ninety_seconds() {
 fn no_server_gets_a_player_twice_when_the_matchmaker_fails() {
     const PLAYERS: usize = 60;
     for seed in seeds(0..5) {
-        let requires = [HomeRequires::Majority, HomeRequires::Any][(seed % 2) as usize];
-        run_scenario(
-            simulation(seed).configure(|it| it.home_requires = requires),
-            |world| {
-                let first = queue(world, "n0", duel, "first");
-                world.run_for(secs(2));
-                first.abort();
-                let [host, others @ ..] = matchmaker_first(world);
-                let started = others.map(|node| {
-                    serve_with(
-                        world,
-                        node,
-                        ServerOptions::new(node).capacity(3),
-                        async |it| {
-                            let players = it.teams().concat();
-                            Some((it.accept().await.ok()?.id().to_owned(), players))
-                        },
-                    )
-                });
-                let tasks = others.map(|name| {
-                    spawn(world, name, async move |node| {
-                        let pool = duel(&node.matchmaking("arena"));
-                        join_all((0..PLAYERS / 2).map(|at| pool.queue(format!("{name}-{at}"), 0)))
-                            .await
-                    })
-                });
-                world.run_for(Duration::from_millis(300 + seed * 35 % 200));
-                match seed % 5 {
-                    0 => world.crash(host),
-                    1 => world.power_off(host),
-                    2 => world.partition(&[host], &others),
-                    3 => world.pause(host),
-                    _ => drop(world.leave(host)),
-                }
-                world.run_for(secs(8));
-                world.heal();
-                if seed % 5 == 3 {
-                    world.resume(host);
-                }
-                let found = tasks.map(|task| wait_for_task(world, task)).concat();
-                world.run_for(secs(6));
-                let found: BTreeMap<_, _> = found
-                    .into_iter()
-                    .map(Result::unwrap)
-                    .map(|it| (it.id, it.players))
-                    .collect();
-                assert_eq!(found.len(), PLAYERS / 2);
-                assert_eq!(
-                    found,
-                    started.iter().flat_map(|it| it.take()).flatten().collect()
-                );
-            },
-        );
+        run_scenario(simulation(seed), |world| {
+            let first = queue(world, "n0", duel, "first");
+            world.run_for(secs(2));
+            first.abort();
+            let [host, others @ ..] = matchmaker_first(world);
+            let started = others.map(|node| {
+                serve_with(
+                    world,
+                    node,
+                    ServerOptions::new(node).capacity(3),
+                    async |it| {
+                        let players = it.teams().concat();
+                        Some((it.accept().await.ok()?.id().to_owned(), players))
+                    },
+                )
+            });
+            let tasks = others.map(|name| {
+                spawn(world, name, async move |node| {
+                    let pool = duel(&node.matchmaking("arena"));
+                    join_all((0..PLAYERS / 2).map(|at| pool.queue(format!("{name}-{at}"), 0))).await
+                })
+            });
+            world.run_for(Duration::from_millis(300 + seed * 35 % 200));
+            match seed % 5 {
+                0 => world.crash(host),
+                1 => world.power_off(host),
+                2 => world.partition(&[host], &others),
+                3 => world.pause(host),
+                _ => drop(world.leave(host)),
+            }
+            world.run_for(secs(8));
+            world.heal();
+            if seed % 5 == 3 {
+                world.resume(host);
+            }
+            let found = tasks.map(|task| wait_for_task(world, task)).concat();
+            world.run_for(secs(6));
+            let found: BTreeMap<_, _> = found
+                .into_iter()
+                .map(Result::unwrap)
+                .map(|it| (it.id, it.players))
+                .collect();
+            assert_eq!(found.len(), PLAYERS / 2);
+            assert_eq!(
+                found,
+                started.iter().flat_map(|it| it.take()).flatten().collect()
+            );
+        });
     }
 }
 
 #[test]
 fn a_matchmaker_that_was_just_cut_off_starts_no_second_match_at_the_heal() {
-    let simulation = simulation(1).configure(|it| it.home_requires = HomeRequires::Majority);
+    let simulation = simulation(1);
     run_scenario(simulation, |world| {
         poll_detached(world, "n0", "ann");
         world.run_for(secs(1));

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
-use headcount::HomeRequires;
 use headcount::actors::{ActorError, Actors, Calls, Found, Here, Hosted, Pool, Rules, Ticket};
 use headcount_simulations::{Simulation, World};
 use serde::{Deserialize, Serialize};
@@ -70,10 +69,9 @@ impl Hosted for Battle {
 
 type Queued = JoinHandle<Result<Found, ActorError>>;
 
-fn run(seed: u64, requires: HomeRequires, scenario: impl FnOnce(&mut World) + Send) {
+fn run(seed: u64, scenario: impl FnOnce(&mut World) + Send) {
     let simulation = Simulation::new(seed)
         .tick(Duration::from_millis(5))
-        .configure(|config| config.home_requires = requires)
         .node(async |server| {
             let _hosting = server.node().actors::<Battle>("battle").host().await?;
             std::future::pending().await
@@ -144,7 +142,7 @@ fn start_ranked(world: &mut World) -> Found {
 
 #[test]
 fn suitable_tickets_form_balanced_teams_and_the_match_keeps_them_after_a_crash() {
-    run(1, HomeRequires::Any, |world| {
+    run(1, |world| {
         let others = [
             player("eve", 1000, &["us"]),
             player("fay", 1000, &["eu"]).attribute("mode", "race"),
@@ -168,7 +166,7 @@ fn suitable_tickets_form_balanced_teams_and_the_match_keeps_them_after_a_crash()
 
 #[test]
 fn backfill_gives_a_freed_seat_to_a_suitable_player_after_a_failover() {
-    run(1, HomeRequires::Any, |world| {
+    run(1, |world| {
         let id = start_ranked(world).id;
         let host = battles(world, "n1").get(&id).node().unwrap();
         let node = NODES.into_iter().find(|it| *it != host.as_str()).unwrap();
@@ -212,7 +210,7 @@ fn backfill_gives_a_freed_seat_to_a_suitable_player_after_a_failover() {
 
 #[test]
 fn a_rule_shapes_the_teams_and_its_panic_fails_only_the_ticket_that_causes_it() {
-    run(1, HomeRequires::Any, |world| {
+    run(1, |world| {
         let pool = |it: &Actors<Battle>| it.pool("roles", 4).teams(2).rule("distinct-roles");
         let queued = [("a", 0, "tank"), ("b", 10, "mage"), ("c", 20, "mage")]
             .map(|(name, rating, role)| Ticket::new(name, rating).attribute("role", role))
@@ -234,7 +232,7 @@ fn a_rule_shapes_the_teams_and_its_panic_fails_only_the_ticket_that_causes_it() 
 
 #[test]
 fn callers_that_disagree_about_a_pool_get_an_error() {
-    run(1, HomeRequires::Any, |world| {
+    run(1, |world| {
         let _waiting = submit(world, "n0", |it| it.pool("p", 4), Ticket::new("ann", 0));
         world.run_for(secs(1));
         let battles = battles(world, "n1");
@@ -251,7 +249,7 @@ fn callers_that_disagree_about_a_pool_get_an_error() {
 
 #[test]
 fn an_outlier_is_matched_although_newcomers_keep_arriving_in_pairs() {
-    run(1, HomeRequires::Any, |world| {
+    run(1, |world| {
         let pool = |it: &Actors<Battle>| it.pool("duel", 2);
         let outlier = submit(world, "n0", pool, Ticket::new("outlier", 1650));
         for pair in 0..12 {
@@ -268,7 +266,7 @@ fn an_outlier_is_matched_although_newcomers_keep_arriving_in_pairs() {
 
 #[test]
 fn a_requeued_ticket_keeps_its_place_and_still_replaces_an_earlier_one() {
-    run(1, HomeRequires::Any, |world| {
+    run(1, |world| {
         let pool = |it: &Actors<Battle>| it.pool("duel", 2).widening(10, 0);
         let _bob = submit(world, "n0", pool, Ticket::new("bob", 0));
         let earlier = submit(world, "n0", pool, Ticket::new("ann", 20));
@@ -284,7 +282,7 @@ fn a_requeued_ticket_keeps_its_place_and_still_replaces_an_earlier_one() {
 
 #[test]
 fn of_two_concurrent_exclusive_tickets_exactly_one_is_matched() {
-    run(1, HomeRequires::Any, |world| {
+    run(1, |world| {
         for round in 0..5 {
             let name = |name: &str| Ticket::new(format!("{name}{round}"), round * 10_000);
             drop(submit(world, "n2", duel, name("bob")));
@@ -303,7 +301,7 @@ fn of_two_concurrent_exclusive_tickets_exactly_one_is_matched() {
 
 #[test]
 fn an_exclusive_ticket_on_a_partitioned_node_is_replaced_when_the_partition_heals() {
-    run(1, HomeRequires::Majority, |world| {
+    run(1, |world| {
         let earlier = submit(world, "n0", duel, Ticket::new("ann", 0));
         world.run_for(secs(1));
         world.partition(&["n0"], &["n1", "n2"]);
@@ -322,7 +320,7 @@ fn an_exclusive_ticket_on_a_partitioned_node_is_replaced_when_the_partition_heal
 #[test]
 #[ignore = "slow"]
 fn a_ticket_that_is_dropped_at_any_step_leaves_its_partner_with_one_seat() {
-    run(1, HomeRequires::Any, |world| {
+    run(1, |world| {
         for step in 0..20 {
             let queue = |world: &mut World, name: &str| {
                 submit(world, "n1", duel, Ticket::new(format!("{name}{step}"), 0))
@@ -344,7 +342,7 @@ fn a_ticket_that_is_dropped_at_any_step_leaves_its_partner_with_one_seat() {
 #[test]
 #[ignore = "slow"]
 fn a_caller_that_disagrees_never_evicts_a_waiting_ticket() {
-    run(1, HomeRequires::Any, |world| {
+    run(1, |world| {
         let waiting = submit(world, "n1", duel, Ticket::new("ann", 0));
         world.run_for(secs(4));
         let dissent = NODES.map(|node| {

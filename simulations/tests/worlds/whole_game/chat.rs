@@ -86,7 +86,7 @@ pub(super) fn check(world: &mut World) {
         let position = received.iter().take_while(|(other, _)| other < id).count();
         // A message of another side is known to be missing only after the heal.
         let is_reported =
-            |gap: &usize| *gap == position || *gap > position && !promises().uniqueness;
+            |gap: &usize| *gap == position || *gap > position && !promises().no_split_brain;
         assert!(
             gaps.iter().any(is_reported),
             "{id} is missing without a gap"

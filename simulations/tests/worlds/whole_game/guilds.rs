@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use super::connection::{CallError, call, call_on, repeat, servers, wait_until_empty};
 use super::ledger::{Owner, count, ledger};
-use super::promises::Saves;
 use super::setup::Setup;
 use super::sides::Side;
 
@@ -224,15 +223,9 @@ async fn deposit<const VERSION: u32>(
 fn durable_deposits() -> Vec<(usize, DepositRecord)> {
     ledger(|ledger| {
         let is_durable = |it: &DepositRecord| {
-            it.saved_by.as_ref().is_some_and(|side| {
-                let is_always_kept = match ledger.promises.saves {
-                    Saves::All => true,
-                    Saves::AllButThoseOf(node) => side.server != format!("n{node}"),
-                    Saves::AllButStranded => !ledger.sides.is_stranded(it.saved_at),
-                    Saves::NoOthers => false,
-                };
-                is_always_kept || !ledger.sides.may_lose(side)
-            })
+            it.saved_by
+                .as_ref()
+                .is_some_and(|side| ledger.promises.no_split_brain || !ledger.sides.may_lose(side))
         };
         let all = ledger.deposits.iter().cloned().enumerate();
         all.filter(|(_, it)| is_durable(it)).collect()

@@ -50,7 +50,7 @@ pub(super) fn count(situation: &'static str) {
 /// Fails the run if uniqueness is promised, and otherwise adds to the report.
 #[track_caller]
 pub(super) fn report_anomaly(anomaly: String) {
-    assert!(!promises().uniqueness, "{anomaly}");
+    assert!(!promises().no_split_brain, "{anomaly}");
     tracing::info!("{anomaly}");
     ledger(|it| it.counts.anomalies.push(anomaly));
 }

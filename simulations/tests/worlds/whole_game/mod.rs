@@ -3,8 +3,7 @@
 //!
 //! - `setup`: the cluster and the faults of a seed; `promises`: what holds under those faults
 //! - `server`: the game server; `connection`: a player's calls to it
-//! - `ledger`: what the players have seen; `sides`: who was on the smaller side of a partition;
-//!   `stranded`: which saves only paused servers had
+//! - `ledger`: what the players have seen; `sides`: who was on the smaller side of a partition
 //! - the features, each with its properties: `logins`, `chat`, `parties`, `matches`, `awards`,
 //!   `locks`, `guilds`, and `uploads`, which fills the memory
 //! - `sick_node`: the calls beside a node that is sick but not dead, also in runs of their own
@@ -27,7 +26,6 @@ mod server;
 mod setup;
 mod sick_node;
 mod sides;
-mod stranded;
 mod sweep;
 mod uploads;
 
@@ -63,14 +61,14 @@ fn a_cancellation_just_after_a_partition_holds() {
 
 #[test]
 #[ignore = "slow"]
-fn a_starved_leader_or_a_flapping_home_node_does_not_stall_the_others() {
+fn a_starved_leader_or_a_flapping_node_does_not_stall_the_others() {
     for seed in [7, 127] {
         sweep::run(seed..seed + 1);
     }
 }
 
 fn play(setup: Setup, plan: &FaultPlan) -> Result<Counts, Failure> {
-    let promises = Promises::new(setup, plan);
+    let promises = Promises::new(setup);
     let counts = Arc::<Mutex<Counts>>::default();
     let final_counts = Arc::clone(&counts);
     setup

@@ -58,6 +58,8 @@ pub(super) struct Setup {
     pub(super) scenario: Scenario,
     nodes: usize,
     pub(super) home_requires: HomeRequires,
+    /// Whether the cluster has a `cluster_size`, and perhaps named voters.
+    is_planned: bool,
     has_named_voters: bool,
     pub(super) has_disks: bool,
     has_zones: bool,
@@ -74,19 +76,20 @@ pub(super) enum Scenario {
     Operations,
     /// A blue/green deploy that replaces five automatic voters at once.
     NewVoters,
-    /// A crash or a power loss, with `any`.
+    /// A crash or a power loss.
     OneCrash,
-    /// A pause, with `any`.
+    /// A pause.
     OnePause,
     /// A partition of up to 20 s, and no other fault.
     ShortPartition,
-    /// Half of the machines fall silent one at a time. None of them is a voter.
+    /// Half of the machines fall silent one at a time.
     LostMachines,
-    /// A server restarts without a disk behind a partition, and creates the guilds again, with `any`.
+    /// A server restarts without a disk behind a partition.
     LateServer,
     /// A slow rolling deploy that adds a field to the guilds' state.
     NewVersion,
-    /// A partition that outlasts `grace`, and perhaps a graceful restart as it heals.
+    /// A partition that outlasts `grace`, and with `any` the time after which both sides proceed. Perhaps there is
+    /// a graceful restart as it heals.
     LongPartition,
     /// One node has a flapping link, a slow disk or a starved process.
     SickNode,
@@ -112,7 +115,8 @@ impl Setup {
             },
             _ => Scenario::Storm,
         };
-        let has_majority = rng.percent(match scenario {
+        // The other seeds have the default settings.
+        let is_planned = rng.percent(match scenario {
             Scenario::OneCrash | Scenario::OnePause | Scenario::LateServer => 0,
             Scenario::NewVoters => 100,
             Scenario::LongPartition => 25,
@@ -127,8 +131,8 @@ impl Setup {
         // The cost of a seed grows with the square of this.
         let nodes = rng.one(&[2, 2, 3, 3, 3, 3, 3, 4, 4, 5, 6, 7]);
         let needs_non_voters =
-            has_majority && matches!(scenario, Scenario::ShortPartition | Scenario::LostMachines);
-        let nodes = match (scenario, has_majority) {
+            is_planned && matches!(scenario, Scenario::ShortPartition | Scenario::LostMachines);
+        let nodes = match (scenario, is_planned) {
             (Scenario::NewVoters, _) | (Scenario::ShortPartition, true) => 5,
             (Scenario::LostMachines, true) => 6,
             (Scenario::LostMachines, false) => 4,
@@ -154,12 +158,18 @@ impl Setup {
             sickness,
             scenario,
             nodes,
-            home_requires: if has_majority { Majority } else { Any },
+            // With more nodes, the larger side may lack most voters.
+            home_requires: if scenario == Scenario::LongPartition && !is_planned && nodes <= 5 {
+                Any
+            } else {
+                Majority
+            },
+            is_planned,
             has_named_voters: needs_non_voters
-                || has_majority && !replaces_voters && nodes >= 3 && rng.percent(40),
+                || is_planned && !replaces_voters && nodes >= 3 && rng.percent(40),
             has_disks: sickness.is_some_and(Sickness::is_of_disk)
                 || scenario != Scenario::LateServer
-                    && rng.percent(if has_majority { 80 } else { 50 }),
+                    && rng.percent(if is_planned { 80 } else { 50 }),
             has_zones: rng.percent(40),
             has_small_memory: scenario == Scenario::Storm && rng.percent(25),
             grace: secs(if has_short_grace {
@@ -171,7 +181,7 @@ impl Setup {
                 Scenario::LateServer => false,
                 // Its operations would remove all nodes but one.
                 Scenario::Operations | Scenario::Storm => true,
-                _ => has_majority || rng.percent(50),
+                _ => is_planned || rng.percent(50),
             },
         }
     }
@@ -209,13 +219,9 @@ impl Setup {
             .then_some(from + secs(10)..from + Duration::from_millis(AFTER_LOSSES_MS))
     }
 
-    /// When [`Scenario::LostMachines`] loses which node. Only with `any` must they be a minute apart.
+    /// When [`Scenario::LostMachines`] loses which node. Voters must be over a minute apart.
     fn losses(self) -> impl Iterator<Item = (u64, usize)> {
-        let interval_ms = if self.home_requires == Any {
-            60_000
-        } else {
-            5_000
-        };
+        let interval_ms = if self.has_named_voters { 5_000 } else { 70_000 };
         (FIRST_LOSS_MS..)
             .step_by(interval_ms)
             .zip(self.nodes / 2..self.nodes)
@@ -264,7 +270,8 @@ impl Setup {
                 }
             }
             Scenario::LongPartition => {
-                until_ms += (self.grace + secs(10)).as_millis() as u64;
+                let pause = secs(if self.home_requires == Any { 30 } else { 0 });
+                until_ms += (self.grace + pause + secs(10)).as_millis() as u64;
                 let (one, other) = builder.parts();
                 builder.partition(from_ms, until_ms, &one, &other);
                 if builder.rng.percent(50) {
@@ -278,7 +285,7 @@ impl Setup {
         builder.storm_ms = until_ms + 1;
         let mut plan = FaultPlan::from(&builder.finish());
         if self.scenario == Scenario::LateServer {
-            // No player reaches the late server, so its guilds stay blank until the partition ends.
+            // No player reaches the late server until the partition ends.
             let ms = until_ms - from_ms;
             plan.steps
                 .insert(0, (from_ms, Disruption::CutClients { node, ms }));
@@ -324,7 +331,7 @@ impl Setup {
             | FaultType::Scaling => true,
             FaultType::FullRestarts => self.has_disks,
             // After a deploy, a retired machine is the third voter of two nodes. One more is a majority.
-            FaultType::LostDisks if self.home_requires == Majority && self.nodes < 3 => false,
+            FaultType::LostDisks if self.is_planned && self.nodes < 3 => false,
             FaultType::LostDisks
             | FaultType::SlowDisks
             | FaultType::StallingDisks
@@ -333,7 +340,7 @@ impl Setup {
             FaultType::ClientDisconnects => false,
             // These stop a minority of the nodes, which can be most of the voters.
             FaultType::Crashes | FaultType::Leaves | FaultType::LostZones => {
-                is_storm && (self.has_disks || self.home_requires == Any)
+                is_storm && (self.has_disks || !self.is_planned)
             }
             _ => is_storm,
         }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use headcount_simulations::World;
 
 use super::ledger::ledger;
-use super::stranded::{self, Servers};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -19,7 +18,6 @@ const HEAL_TIME: Duration = Duration::from_secs(3);
 pub(super) struct Sides {
     period: usize,
     outnumbered: BTreeSet<Side>,
-    samples: Vec<Servers>,
     sampled_at: Duration,
     healed_at: Duration,
     is_faulty: bool,
@@ -44,10 +42,6 @@ impl Sides {
         self.outnumbered.contains(side)
     }
 
-    pub(super) fn is_stranded(&self, saved_at: Duration) -> bool {
-        stranded::is_stranded(&self.samples, saved_at)
-    }
-
     /// Whether some running servers cannot talk to each other now.
     pub(super) fn is_faulty(&self) -> bool {
         self.is_faulty
@@ -62,7 +56,6 @@ impl Sides {
         self.is_faulty = false;
         let mut servers = world.running();
         servers.retain(|it| world.is_ready(it));
-        self.samples.push(Servers::new(world, &servers));
         for server in &servers {
             let is_on_side = |other: &&&str| *other == server || world.is_connected(server, other);
             let size = servers.iter().filter(is_on_side).count();

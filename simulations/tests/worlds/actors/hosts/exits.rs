@@ -38,6 +38,25 @@ fn actors_resume_within_half_a_second_whichever_node_crashes() {
 }
 
 #[test]
+fn actors_resume_within_a_second_when_most_voters_are_killed() {
+    for (victims, survivor) in [(["n0", "n1"], "n2"), (["n1", "n2"], "n0")] {
+        cluster::<false>(1, 3).tick(secs(1) / 200).run(|world| {
+            world.start_all();
+            world.run_for(secs(2));
+            expect_gold(world, survivor, &Order::AddAndWait(1), 1);
+            world.run_for(secs(1) / 10);
+            for victim in victims {
+                world.crash(victim);
+            }
+            world.until("the actors have moved", secs(1), |world| {
+                (0..GUILDS).all(|id| host_of(world, survivor, &id.to_string()) == survivor)
+            });
+            expect_gold(world, survivor, &Order::AddAndWait(1), 2);
+        });
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn behind_a_rejecting_firewall_nothing_is_confirmed_twice() {
     for seed in seeds(0..6) {
@@ -66,7 +85,7 @@ fn behind_a_rejecting_firewall_nothing_is_confirmed_twice() {
                 confirmed_gold(world, old, &Order::AddAndAward(7)),
                 [None; GUILDS]
             );
-            world.run_for(secs(3));
+            world.run_for(secs(4));
             expect_gold(world, new, &Order::AddAndAward(100), 101);
             heal(world);
             expect_gold(world, old, &Order::Read, 101);

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use headcount::HomeRequires::{Any, Majority};
 use headcount::Presence as _;
 use headcount_simulations::{Simulation, seeds};
 
+use crate::actors::split_brain::{PROCEED_TIME, proceeding};
 use crate::actors::tally::{
     NODES, POISON, TallyCommand, active_hosts, ask, assert_single_instance, cluster,
     collect_updates, create, log_count, on, run_default, run_scenario, tallies, tally_keys,
@@ -17,8 +17,8 @@ use crate::tasks::{spawn, wait_for_task};
 
 #[test]
 fn only_a_dead_hosts_actors_move_and_they_resume_from_their_snapshots() {
-    for (seed, requires) in seeds(0..2).zip([Any, Majority].into_iter().cycle()) {
-        run_scenario(cluster(seed, requires), |world| {
+    for seed in seeds(0..2) {
+        run_scenario(cluster(seed), |world| {
             let [host, other, _] = create(world, "a");
             let colocated = (0..12)
                 .filter(|id| create(world, &id.to_string())[0] == host)
@@ -45,8 +45,8 @@ fn only_a_dead_hosts_actors_move_and_they_resume_from_their_snapshots() {
 #[test]
 #[ignore = "slow"]
 fn a_resumed_host_runs_no_timers_or_messages_of_an_actor_that_has_moved() {
-    for (seed, requires) in seeds(0..4).zip([Any, Majority].into_iter().cycle()) {
-        run_scenario(cluster(seed, requires), |world| {
+    for seed in seeds(0..4) {
+        run_scenario(cluster(seed), |world| {
             let [host, other, _] = create(world, "a");
             world.pause(host);
             on(world, other, async |tallies| {
@@ -68,7 +68,7 @@ fn a_resumed_host_runs_no_timers_or_messages_of_an_actor_that_has_moved() {
 
 #[test]
 fn a_lone_host_resumes_from_memory_after_a_pause() {
-    run_scenario(cluster(1, Any).nodes(1), |world| {
+    run_scenario(cluster(1).nodes(1), |world| {
         create(world, "a");
         world.pause("n0");
         world.run_for(secs(14));
@@ -86,12 +86,12 @@ fn a_lone_host_resumes_from_memory_after_a_pause() {
 #[test]
 fn the_majority_sides_instance_survives_a_partition() {
     for seed in seeds(0..4) {
-        run_scenario(cluster(seed, Any), |world| {
+        run_scenario(proceeding(cluster(seed)).tick(secs(1) / 50), |world| {
             let mut nodes = create(world, "a");
             nodes.rotate_left(seed as usize % 2);
             let [lone, others @ ..] = nodes;
             world.partition(&[lone], &others);
-            world.run_for(secs(12));
+            world.run_for(PROCEED_TIME);
             assert_eq!(
                 (
                     ask(world, others[0], "a", TallyCommand::Add(5)),
@@ -125,10 +125,10 @@ fn the_minority_side_cannot_stop_or_replace_the_majoritys_actor() {
         ([TallyCommand::Add(9), TallyCommand::Stop], true, false),
         ([TallyCommand::Add(9), TallyCommand::Stop], false, true),
     ] {
-        run_default(|world| {
+        run_scenario(proceeding(cluster(1)).tick(secs(1) / 50), |world| {
             let [host, other, lone] = create(world, "a");
             world.partition(&[lone], &[host, other]);
-            world.run_for(secs(12));
+            world.run_for(PROCEED_TIME);
             ask(world, host, "a", TallyCommand::Add(5)).unwrap();
             drop(panics.then(|| ask(world, host, "a", TallyCommand::Panic)));
             world.run_for(secs(1));
@@ -164,7 +164,7 @@ fn the_minority_side_cannot_stop_or_replace_the_majoritys_actor() {
 #[ignore = "slow"]
 fn the_first_host_after_a_full_shutdown_waits_for_newer_snapshots() {
     run_scenario(
-        cluster(1, Any).configure(|config| config.data_dir = Some("data".into())),
+        cluster(1).configure(|config| config.data_dir = Some("data".into())),
         |world| {
             create(world, "a");
             for node in NODES {
@@ -184,7 +184,7 @@ fn the_first_host_after_a_full_shutdown_waits_for_newer_snapshots() {
 #[test]
 fn a_host_warns_when_it_stops_waiting_for_newer_snapshots() {
     crate::membership::log::capture_warnings();
-    let simulation = cluster(1, Any).tick(secs(1) / 20);
+    let simulation = cluster(1).tick(secs(1) / 20);
     run_scenario(
         simulation.configure(|config| config.data_dir = Some("data".into())),
         |world| {
@@ -237,7 +237,7 @@ fn a_placement_with_a_lost_reply_leaves_no_actor_without_a_host() {
 fn persisted_actors_resume_after_a_full_cluster_shutdown() {
     for seed in seeds(0..2) {
         run_scenario(
-            cluster(seed, Any).configure(|config| config.data_dir = Some("data".into())),
+            cluster(seed).configure(|config| config.data_dir = Some("data".into())),
             |world| {
                 create(world, "a");
                 for count in 1..=4 {
@@ -339,7 +339,7 @@ fn keys_without_an_actor_are_deleted_after_a_crash() {
 #[test]
 fn a_graceful_leave_loses_no_tell() {
     for seed in seeds(0..2) {
-        run_scenario(cluster(seed, Any), |world| {
+        run_scenario(cluster(seed), |world| {
             let [host, senders @ ..] = create(world, "a");
             world.until("the senders know the actor", secs(1), |world| {
                 (senders.iter()).all(|node| tallies(&world.node(node)).get("a").node().is_some())

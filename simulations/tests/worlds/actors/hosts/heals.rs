@@ -1,11 +1,15 @@
-//! With `any`: who may confirm a save, which state survives a heal, and what remains of the other.
+//! Who may confirm a save, which state survives a heal, and what remains of the other.
 
 use futures::future::join_all;
 use headcount::Presence as _;
+use headcount::actors::ActorError;
 use headcount_simulations::{Simulation, World, seeds};
 
-use crate::actors::guild::{GUILDS, Order, cluster, expect_gold, guilds, heal, order_all};
+use crate::actors::guild::{
+    GUILDS, Order, cluster, expect_gold, guilds, heal, order_all, other_than, try_order,
+};
 use crate::actors::saves::confirmed_saves::confirmed_gold;
+use crate::actors::split_brain::{PROCEED_TIME, proceeding};
 use crate::inspect::{run_command, secs};
 use crate::startup::start_without_absent_nodes;
 
@@ -37,23 +41,16 @@ fn run(simulation: Simulation, nodes: &[&str], scenario: impl FnOnce(&mut World)
 
 #[test]
 #[ignore = "slow"]
-fn machines_that_are_lost_a_minute_apart_block_no_save_but_the_last_for_a_minute() {
+fn machines_that_are_lost_a_minute_apart_block_no_save() {
     run(cluster::<false>(1, 4), &["n0", "n1", "n2", "n3"], |world| {
-        for (lost, gold) in [("n3", 2), ("n2", 3)] {
-            let lost_at = world.now();
-            world.power_off(lost);
-            world.run_for(secs(8));
-            expect_gold(world, "n0", &Order::AddAndWait(1), gold);
-            world.run_for((lost_at + secs(60)).saturating_sub(world.now()));
+        for gold in 2..=4 {
+            let leader = world.node(world.running()[0]).leader().unwrap().to_string();
+            let lost = other_than(world, &[&leader]);
+            world.power_off(&lost);
+            world.run_for(secs(5));
+            expect_gold(world, &leader, &Order::AddAndWait(1), gold);
+            world.run_for(secs(60));
         }
-        world.power_off("n1");
-        world.run_for(secs(45));
-        assert_eq!(
-            confirmed_gold(world, "n0", &Order::AddAndWait(0)),
-            [None; GUILDS]
-        );
-        world.run_for(secs(15));
-        expect_gold(world, "n0", &Order::AddAndWait(1), 4);
     });
 }
 
@@ -67,6 +64,28 @@ fn a_node_that_has_lost_two_others_at_once_confirms_nothing_after_a_minute() {
             confirmed_gold(world, "n0", &Order::AddAndWait(0)),
             [None; GUILDS]
         );
+    });
+}
+
+#[test]
+fn seventy_seconds_of_isolation_on_two_nodes_lose_no_confirmed_save() {
+    run(cluster::<false>(1, 2), &["n0", "n1"], |world| {
+        let leader = world.node("n0").leader().unwrap().to_string();
+        let other = other_than(world, &[&leader]);
+        world.partition(&["n0"], &["n1"]);
+        world.run_for(secs(70));
+        let saved = try_order(world, &other, "0", Order::AddAndWait(7));
+        assert!(
+            matches!(&saved, Err(ActorError::NotReached { reason, .. }) if reason.contains("FORGET")),
+            "{saved:?}"
+        );
+        assert_eq!(
+            confirmed_gold(world, &other, &Order::AddAndWait(7)),
+            [None; GUILDS]
+        );
+        expect_gold(world, &leader, &Order::AddAndWait(100), 101);
+        heal(world);
+        expect_gold(world, &other, &Order::Read, 101);
     });
 }
 
@@ -113,7 +132,6 @@ fn a_late_server_loses_to_a_node_that_takes_it_for_the_other_side() {
         world.partition(&["n0"], &["n1"]);
         boot_without_the_others(world, &["n0"]);
         world.run_for(secs(5));
-        // Unlike the claims that `n1` has taken over, those of `n0` are not doubtful.
         expect_gold(world, "n0", &Order::AddAndWait(7), 7);
         heal(world);
         expect_gold(world, "n0", &Order::Read, 1);
@@ -123,26 +141,30 @@ fn a_late_server_loses_to_a_node_that_takes_it_for_the_other_side() {
 #[test]
 #[ignore = "slow"]
 fn an_actor_that_has_ended_does_not_begin_blank_after_its_paused_host_has_crashed() {
-    run(cluster::<false>(1, 3), &["n0", "n1", "n2"], |world| {
-        world.pause("n2");
-        world.partition(&["n2"], &["n0", "n1"]);
-        world.run_for(secs(10));
-        order_all(world, "n0", &Order::Stop);
-        world.resume("n2");
-        world.run_for(secs(8));
-        heal(world);
-        world.crash("n2");
-        world.run_for(secs(2));
-        let guilds = guilds::<false>(&world.node("n0"));
-        let states = world.on("n0", async move |_| {
-            let read = async |id: usize| guilds.get(id.to_string()).ask(Order::Read).await;
-            join_all((0..GUILDS).map(read)).await
-        });
-        let gold: Vec<_> = (states.into_iter().flatten())
-            .map(|it| it.unwrap().gold)
-            .collect();
-        assert!(!gold.is_empty() && !gold.contains(&0), "{gold:?}");
-    });
+    run(
+        proceeding(cluster::<false>(1, 3)),
+        &["n0", "n1", "n2"],
+        |world| {
+            world.pause("n2");
+            world.partition(&["n2"], &["n0", "n1"]);
+            world.run_for(secs(10));
+            order_all(world, "n0", &Order::Stop);
+            world.resume("n2");
+            world.run_for(PROCEED_TIME);
+            heal(world);
+            world.crash("n2");
+            world.run_for(secs(2));
+            let guilds = guilds::<false>(&world.node("n0"));
+            let states = world.on("n0", async move |_| {
+                let read = async |id: usize| guilds.get(id.to_string()).ask(Order::Read).await;
+                join_all((0..GUILDS).map(read)).await
+            });
+            let gold: Vec<_> = (states.into_iter().flatten())
+                .map(|it| it.unwrap().gold)
+                .collect();
+            assert!(!gold.is_empty() && !gold.contains(&0), "{gold:?}");
+        },
+    );
 }
 
 #[test]
@@ -153,9 +175,11 @@ fn the_heal_of_two_nodes_discards_no_save_that_it_confirms() {
         run(simulation, &["n0", "n1"], |world| {
             world.partition(&["n0"], &["n1"]);
             world.run_for(secs(12));
-            // The gold now shows from which side a state has come.
-            expect_gold(world, "n0", &Order::Add(1_000_000), 1_000_001);
-            expect_gold(world, "n1", &Order::Add(2_000_000), 2_000_001);
+            // The gold now shows whether a state has come from the leader's side.
+            let leader = ["n0", "n1"]
+                .into_iter()
+                .find(|it| world.node(it).leader().is_some());
+            expect_gold(world, leader.unwrap(), &Order::Add(1_000_000), 1_000_001);
             world.heal();
             let sides = ["n0", "n1"].map(|node| guilds::<false>(&world.node(node)));
             let (sender, receiver) = std::sync::mpsc::channel();
@@ -193,9 +217,9 @@ fn the_heal_of_two_nodes_discards_no_save_that_it_confirms() {
 #[test]
 fn the_survivor_of_the_larger_side_wins_after_the_host_has_crashed() {
     let simulation = cluster::<false>(1, 3).configure(|config| config.grace = secs(10));
-    run(simulation, &["n0", "n1", "n2"], |world| {
+    run(proceeding(simulation), &["n0", "n1", "n2"], |world| {
         world.partition(&["n2"], &["n0", "n1"]);
-        world.run_for(secs(18));
+        world.run_for(PROCEED_TIME);
         expect_gold(world, "n0", &Order::AddAndWait(100), 101);
         world.crash("n1");
         world.run_for(secs(2));
@@ -207,35 +231,39 @@ fn the_survivor_of_the_larger_side_wins_after_the_host_has_crashed() {
 #[test]
 #[ignore = "slow"]
 fn an_operator_can_read_the_discarded_states_for_a_day() {
-    // Two nodes decide by the doubtful claims, and five by a vote, whose losers have backup nodes.
+    // With five nodes, the losers have backup nodes.
     for (nodes, small) in [(&["n0", "n1"][..], 1), (&["n0", "n1", "n2", "n3", "n4"], 2)] {
-        run(cluster::<false>(1, nodes.len()), nodes, |world| {
-            world.partition(&nodes[..small], &nodes[small..]);
-            world.run_for(secs(10));
-            expect_gold(world, nodes[0], &Order::Add(7), 8);
-            expect_gold(world, nodes[small], &Order::Add(100), 101);
-            world.run_for(secs(2));
-            heal(world);
-            let discarded = if order_all(world, "n0", &Order::Read)[0] == Ok(8) {
-                101
-            } else {
-                8
-            };
-            assert_eq!(
-                run_command(world, "n1", "ACTORS CONFLICTS").len(),
-                1 + GUILDS
-            );
-            let rows = run_command(world, "n1", "ACTORS CONFLICTS guild 0");
-            assert!(
-                matches!(&rows[..], [_, row] if row.contains(&format!(r#"0h00m {{"gold":{discarded},"#))),
-                "{rows:?}"
-            );
-            for node in nodes {
-                world.set_clock(node, 24 * 3_600_000);
-            }
-            world.run_for(secs(5));
-            assert_eq!(run_command(world, "n1", "ACTORS CONFLICTS").len(), 1);
-        });
+        run(
+            proceeding(cluster::<false>(1, nodes.len())),
+            nodes,
+            |world| {
+                world.partition(&nodes[..small], &nodes[small..]);
+                world.run_for(PROCEED_TIME);
+                expect_gold(world, nodes[0], &Order::Add(7), 8);
+                expect_gold(world, nodes[small], &Order::Add(100), 101);
+                world.run_for(secs(2));
+                heal(world);
+                let discarded = if order_all(world, "n0", &Order::Read)[0] == Ok(8) {
+                    101
+                } else {
+                    8
+                };
+                assert_eq!(
+                    run_command(world, "n1", "ACTORS CONFLICTS").len(),
+                    1 + GUILDS
+                );
+                let rows = run_command(world, "n1", "ACTORS CONFLICTS guild 0");
+                assert!(
+                    matches!(&rows[..], [_, row] if row.contains(&format!(r#"0h00m {{"gold":{discarded},"#))),
+                    "{rows:?}"
+                );
+                for node in nodes {
+                    world.set_clock(node, 24 * 3_600_000);
+                }
+                world.run_for(secs(5));
+                assert_eq!(run_command(world, "n1", "ACTORS CONFLICTS").len(), 1);
+            },
+        );
     }
 }
 
@@ -244,11 +272,11 @@ fn a_discarded_state_is_not_kept_in_memory_that_the_game_needs() {
     crate::membership::log::capture_warnings();
     let simulation =
         cluster::<false>(1, 3).configure(|config| config.limits.max_memory_bytes = 1 << 20);
-    run(simulation, &["n0", "n1", "n2"], |world| {
+    run(proceeding(simulation), &["n0", "n1", "n2"], |world| {
         expect_gold(world, "n0", &Order::Pad(80_000), 1);
         world.run_for(secs(2));
         world.partition(&["n2"], &["n0", "n1"]);
-        world.run_for(secs(10));
+        world.run_for(PROCEED_TIME);
         heal(world);
         assert!(!crate::membership::log::warnings_with("too full to keep its snapshot").is_empty());
         world

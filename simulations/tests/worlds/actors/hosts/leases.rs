@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use headcount::HomeRequires::{Any, Majority};
 use headcount::{Lock, Presence as _};
 use headcount_simulations::{World, seeds};
 
+use crate::actors::guild::persistent;
 use crate::actors::tally::{
     TallyCommand, active_hosts, ask, assert_single_instance, cluster, create, run_default,
     run_scenario,
 };
-use crate::inspect::{members, secs, value};
+use crate::inspect::{secs, value};
 use crate::seeds::seeds_with;
 use crate::tasks::{spawn, wait_for_task};
 
@@ -28,44 +28,27 @@ fn time_to_answer(world: &mut World, node: &str, count: u64) -> Duration {
     world.now().saturating_sub(began)
 }
 
-/// The home node of a node's lease, optionally after a node has failed.
-fn home_of_lease(world: &World, node: &str, failed: Option<&str>) -> String {
-    let keys = members(world, node, "headcount:leases:1").into_iter();
-    let key = keys
-        .map(|term| format!("headcount:lease:1:{term}"))
-        .find(|key| value(world, node, key).is_some_and(|lease| lease.ends_with(node)))
-        .unwrap();
-    let members = world.node(node).members().current();
-    let names = members.iter().map(|(member, _)| &member.node);
-    let names = names.filter(|name| Some(name.as_str()) != failed);
-    headcount_cluster::home(key.as_bytes(), names)
-        .unwrap()
-        .to_string()
-}
-
 #[test]
 #[ignore = "slow"]
-fn a_crashed_hosts_actors_resume_within_a_second_except_with_majority() {
+fn a_crashed_hosts_actors_resume_within_a_second() {
     for seed in seeds(0..3) {
-        for (requires, expected) in [(Any, secs(0)..secs(1)), (Majority, secs(3)..secs(9) / 2)] {
-            run_scenario(cluster(seed, requires), |world| {
-                let [host, other, _] = create(world, "a");
-                ask(world, other, "a", TallyCommand::Add(7)).unwrap();
-                world.run_for(secs(1));
-                world.crash(host);
-                let took = time_to_answer(world, other, 7);
-                assert!(expected.contains(&took), "{requires}: {took:?}");
-                assert_single_instance();
-            });
-        }
+        run_scenario(cluster(seed), |world| {
+            let [host, other, _] = create(world, "a");
+            ask(world, other, "a", TallyCommand::Add(7)).unwrap();
+            world.run_for(secs(1));
+            world.crash(host);
+            let took = time_to_answer(world, other, 7);
+            assert!(took < secs(1), "{took:?}");
+            assert_single_instance();
+        });
     }
 }
 
 #[test]
 #[ignore = "slow"]
-fn with_majority_healthy_nodes_keep_their_leases_when_the_leader_fails_silently() {
+fn healthy_nodes_keep_their_leases_when_the_leader_fails_silently() {
     for seed in seeds(0..2) {
-        run_scenario(cluster(seed, Majority), |world| {
+        run_scenario(cluster(seed), |world| {
             let locks = ["n0", "n1", "n2"].map(|name| {
                 let task = spawn(world, name, async move |node| {
                     node.lock(name).await.unwrap()
@@ -85,26 +68,8 @@ fn with_majority_healthy_nodes_keep_their_leases_when_the_leader_fails_silently(
 }
 
 #[test]
-#[ignore = "slow"]
-fn a_lock_opens_within_a_second_when_its_holder_crashes_with_the_home_of_its_lease() {
-    for seed in seeds(0..4) {
-        run_scenario(cluster(seed, Any).nodes(4), |world| {
-            let _held = lock(world, "n0");
-            world.run_for(secs(1));
-            assert_eq!(home_of_lease(world, "n0", None), "n0");
-            let next_home = home_of_lease(world, "n0", Some("n0"));
-            world.crash("n0");
-            world.crash(&next_home);
-            let began = world.now();
-            let _next = lock(world, if next_home == "n1" { "n2" } else { "n1" });
-            assert!(world.now() < began + secs(1), "{began:?} {:?}", world.now());
-        });
-    }
-}
-
-#[test]
 fn the_survivor_of_a_cluster_of_two_resumes_the_actors_within_a_second() {
-    run_scenario(cluster(1, Any).nodes(2), |world| {
+    run_scenario(cluster(1).nodes(2), |world| {
         let [host, ..] = create(world, "a");
         world.run_for(secs(1));
         world.crash(host);
@@ -114,10 +79,10 @@ fn the_survivor_of_a_cluster_of_two_resumes_the_actors_within_a_second() {
 }
 
 #[test]
-fn a_new_incarnation_ends_the_lease_of_a_host_that_failed_silently() {
+fn a_new_process_with_its_directory_ends_the_lease_of_a_host_that_failed_silently() {
     let unseen = "the preferred host does not see that the new incarnation is a new process";
     for seed in seeds_with(0..3, &[(19, unseen)]) {
-        run_scenario(cluster(seed, Any), |world| {
+        run_scenario(persistent(cluster(seed)), |world| {
             let [host, other, _] = create(world, "a");
             world.run_for(secs(1));
             world.power_off(host);
@@ -131,9 +96,7 @@ fn a_new_incarnation_ends_the_lease_of_a_host_that_failed_silently() {
 
 #[test]
 fn a_node_that_restarts_from_disk_does_not_wait_for_its_own_former_lease() {
-    let simulation = cluster(1, Any).nodes(1);
-    let persistent = simulation.configure(|config| config.data_dir = Some("data".into()));
-    run_scenario(persistent, |world| {
+    run_scenario(persistent(cluster(1).nodes(1)), |world| {
         create(world, "a");
         world.run_for(secs(3));
         world.crash("n0");
@@ -145,9 +108,9 @@ fn a_node_that_restarts_from_disk_does_not_wait_for_its_own_former_lease() {
 
 #[test]
 #[ignore = "slow"]
-fn with_majority_an_actor_never_runs_twice_behind_a_rejecting_firewall() {
+fn an_actor_never_runs_twice_behind_a_rejecting_firewall() {
     for (seed, seconds) in seeds(0..3).zip([1, 5, 12].into_iter().cycle()) {
-        run_scenario(cluster(seed, Majority), |world| {
+        run_scenario(cluster(seed), |world| {
             let [host, others @ ..] = create(world, "a");
             for other in others {
                 world.reject(host, other);
@@ -166,7 +129,7 @@ fn with_majority_an_actor_never_runs_twice_behind_a_rejecting_firewall() {
 #[ignore = "slow"]
 fn after_a_rejecting_firewall_only_the_majority_sides_instance_remains() {
     for (seed, tenths) in seeds(0..4).zip([3, 6, 20, 120].into_iter().cycle()) {
-        run_scenario(cluster(seed, Any), |world| {
+        run_scenario(cluster(seed), |world| {
             let [host, others @ ..] = create(world, "a");
             for other in others {
                 world.reject(host, other);
@@ -185,7 +148,7 @@ fn after_a_rejecting_firewall_only_the_majority_sides_instance_remains() {
 /// To a process, a suspension looks like a wall clock that jumps while the monotonic one does not.
 #[test]
 fn a_lease_ends_for_good_when_the_machine_was_suspended_for_its_duration() {
-    for (suspended_ms, is_held) in [(5_000, true), (6_000, false)] {
+    for (suspended_ms, is_held) in [(3_000, true), (4_000, false)] {
         run_default(|world| {
             let held = std::rc::Rc::new(lock(world, "n0"));
             for ahead_ms in [suspended_ms, 0] {
@@ -201,16 +164,14 @@ fn a_lease_ends_for_good_when_the_machine_was_suspended_for_its_duration() {
 
 #[test]
 fn a_lease_whose_term_is_not_listed_is_revoked() {
-    for requires in [Any, Majority] {
-        run_scenario(cluster(1, requires), |world| {
-            // What a heal, or a late acquisition, leaves of a term that has been revoked.
-            let key = "headcount:lease:1:ended";
-            world.on("n0", async move |presence| {
-                presence.set(key, "1000 7 n0").await.unwrap();
-            });
-            world.until("the revocation", secs(5), |world| {
-                value(world, "n0", key).is_none()
-            });
+    run_scenario(cluster(1), |world| {
+        // What a heal, or a late acquisition, leaves of a term that has been revoked.
+        let key = "headcount:lease:1:ended";
+        world.on("n0", async move |presence| {
+            presence.set(key, "1000 7 n0").await.unwrap();
         });
-    }
+        world.until("the revocation", secs(5), |world| {
+            value(world, "n0", key).is_none()
+        });
+    });
 }

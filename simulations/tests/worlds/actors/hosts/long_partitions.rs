@@ -1,4 +1,5 @@
-//! The actors of the larger side survive a partition of any length, and lost nodes block nothing.
+//! The actors of the side that has kept its majority survive those of one that has proceeded, and
+//! lost nodes block nothing.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -16,7 +17,9 @@ use crate::actors::guild::{
     GUILDS, IDLE_TIMEOUT, Order, cluster, expect_gold, guilds, heal, host_of, order, order_all,
     persistent,
 };
-use crate::inspect::{run_command, secs};
+use crate::actors::saves::confirmed_saves::confirmed_gold;
+use crate::actors::split_brain::{PROCEED_TIME, forget, proceeding};
+use crate::inspect::{run_command, secs, value};
 use crate::seeds::seeds_with;
 use crate::startup::start_without_absent_nodes;
 use crate::tasks::spawn;
@@ -54,16 +57,72 @@ fn run_for_random(world: &mut World, seconds: Range<u64>) {
 #[test]
 fn running_actors_of_the_larger_side_keep_even_their_unsaved_state() {
     crate::membership::log::capture_warnings();
-    run(cluster::<false>(1, 4), 4, |world| {
+    run(proceeding(cluster::<false>(1, 4)), 4, |world| {
         world.partition(&["n3"], &NODES[..3]);
-        world.run_for(secs(GRACE_SECONDS + 8));
+        world.run_for(PROCEED_TIME);
         expect_gold(world, "n0", &Order::AddUnsaved(100), 101);
         expect_gold(world, "n3", &Order::AddAndWait(7), 8);
         heal(world);
         expect_gold(world, "n3", &Order::Read, 101);
-        let warnings =
-            crate::membership::log::warnings_with("from n3 is discarded, because 3 of 4 nodes");
+        let warnings = crate::membership::log::warnings_with(
+            "from n3 is discarded, because its side has proceeded",
+        );
         assert_eq!(warnings.len(), GUILDS);
+    });
+}
+
+#[test]
+fn the_side_with_most_voters_wins_after_a_mistaken_forget_although_it_has_fewer_nodes() {
+    run(cluster::<false>(1, 6), 3, |world| {
+        world.partition(&NODES[2..6], &NODES[..2]);
+        forget(world, "n2", &NODES[..2]);
+        for node in &NODES[3..6] {
+            world.start(node);
+        }
+        expect_gold(world, "n0", &Order::AddUnsaved(100), 101);
+        expect_gold(world, "n2", &Order::AddAndWait(7), 8);
+        heal(world);
+        expect_gold(world, "n2", &Order::Read, 101);
+        assert_eq!(
+            run_command(world, "n1", "ACTORS CONFLICTS").len(),
+            1 + GUILDS
+        );
+    });
+}
+
+#[test]
+fn a_side_that_has_long_lost_its_majority_does_not_roll_back_one_that_has_proceeded() {
+    run(cluster::<false>(1, 3), 3, |world| {
+        world.partition(&["n2"], &NODES[..2]);
+        world.run_for(secs(8));
+        expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+        world.power_off("n1");
+        forget(world, "n2", &NODES[..2]);
+        world.run_for(secs(25));
+        expect_gold(world, "n2", &Order::AddAndWait(7), 8);
+        heal(world);
+        expect_gold(world, "n0", &Order::Read, 8);
+    });
+}
+
+#[test]
+fn epochs_exceed_those_that_were_lost_with_most_voters() {
+    let epochs = |world: &mut World, node| -> Vec<u64> {
+        let all = order_all(world, node, &Order::ReadEpoch).into_iter();
+        all.map(Result::unwrap).collect()
+    };
+    run(cluster::<false>(1, 3), 3, |world| {
+        world.partition(&["n2"], &NODES[..2]);
+        world.run_for(secs(6));
+        let lost = epochs(world, "n0");
+        NODES[..2].iter().for_each(|node| world.power_off(node));
+        forget(world, "n2", &NODES[..2]);
+        world.run_for(secs(5));
+        let later = epochs(world, "n2");
+        assert!(
+            lost.iter().zip(&later).all(|(lost, it)| it > lost),
+            "{lost:?} {later:?}"
+        );
     });
 }
 
@@ -95,9 +154,9 @@ fn adopting_host(world: &World) -> Option<String> {
 fn the_larger_side_wins_if_a_host_fails_while_it_applies_the_vote() {
     for seed in seeds(0..4) {
         let simulation = cluster::<false>(seed, 4).latency(secs(1) / 30..secs(1) / 25);
-        run(simulation, 4, |world| {
+        run(proceeding(simulation), 4, |world| {
             world.partition(&["n3"], &NODES[..3]);
-            world.run_for(secs(GRACE_SECONDS + 8));
+            world.run_for(PROCEED_TIME);
             expect_gold(world, "n0", &Order::AddAndWait(100), 101);
             expect_gold(world, "n3", &Order::AddAndWait(7), 8);
             world.heal();
@@ -120,9 +179,9 @@ fn the_larger_side_wins_if_a_host_fails_while_it_applies_the_vote() {
 
 #[test]
 fn a_winner_that_was_changing_hosts_does_not_get_the_losers_snapshot() {
-    run(cluster::<false>(1, 4), 4, |world| {
+    run(proceeding(cluster::<false>(1, 4)), 4, |world| {
         world.partition(&["n3"], &NODES[..3]);
-        world.run_for(secs(8));
+        world.run_for(PROCEED_TIME);
         expect_gold(world, "n0", &Order::AddAndWait(100), 101);
         expect_gold(world, "n3", &Order::Add(7), 8);
         world.power_off("n1");
@@ -151,18 +210,19 @@ fn a_winner_that_was_changing_hosts_does_not_get_the_losers_snapshot() {
 #[ignore = "slow"]
 fn saves_of_the_larger_side_survive_if_their_host_is_paused_through_the_heal() {
     for nodes in [3, 4] {
-        run(cluster::<false>(1, nodes), nodes, |world| {
-            // After this, the larger side has only half of the members.
+        run(proceeding(cluster::<false>(1, nodes)), nodes, |world| {
             NODES[3..nodes].iter().for_each(|node| world.crash(node));
             world.run_for(secs(2));
             world.partition(&["n2"], &NODES[..2]);
             let mut ids = (0..GUILDS).map(|id| id.to_string());
             let id = ids.find(|id| host_of(world, "n0", id) == "n0").unwrap();
+            world.until(
+                "the other side has restored the actor",
+                PROCEED_TIME,
+                |world| host_of(world, "n2", &id) == "n2",
+            );
             order(world, "n0", &id, Order::AddAndWait(100));
             world.pause("n0");
-            world.until("the other side has restored the actor", secs(9), |world| {
-                host_of(world, "n2", &id) == "n2"
-            });
             world.heal();
             world.run_for(secs(8));
             world.resume("n0");
@@ -172,13 +232,13 @@ fn saves_of_the_larger_side_survive_if_their_host_is_paused_through_the_heal() {
     }
 }
 
-/// A known limit. n1 and n2 confirm a save that n0 lacks, and n1 restarts while n2 is paused. Without a
-/// disk, most nodes then lack the save, and confirm others.
+/// n1 and n2 confirm a save that n0 lacks, and n1 restarts while n2 is paused. Without a disk, most
+/// nodes then lack the save.
 #[test]
 #[ignore = "slow"]
-fn a_save_is_discarded_if_one_of_its_two_nodes_restarts_empty_while_the_other_is_paused() {
+fn a_save_survives_if_one_of_its_two_nodes_restarts_empty_while_the_other_is_paused() {
     let simulation = || cluster::<false>(1, 3);
-    for (simulation, has_disks) in [(simulation(), false), (persistent(simulation()), true)] {
+    for simulation in [simulation(), persistent(simulation())] {
         run(simulation, 3, |world| {
             world.pause("n0");
             world.run_for(secs(7));
@@ -189,16 +249,14 @@ fn a_save_is_discarded_if_one_of_its_two_nodes_restarts_empty_while_the_other_is
             world.run_for(secs(8));
             world.boot("n1");
             world.run_for(secs(8));
-            let gold = if has_disks { 108 } else { 8 };
-            expect_gold(world, "n0", &Order::AddAndWait(7), gold);
+            let confirmed = confirmed_gold(world, "n0", &Order::AddAndWait(0));
+            assert!(
+                confirmed.iter().flatten().all(|it| *it == 101),
+                "{confirmed:?}"
+            );
             world.resume("n2");
             heal(world);
-            expect_gold(world, "n2", &Order::Read, gold);
-            for id in (0..GUILDS).filter(|_| !has_disks) {
-                let discarded = run_command(world, "n0", &format!("ACTORS CONFLICTS guild {id}"));
-                let has_save = discarded.iter().any(|it| it.contains(r#""gold":101"#));
-                assert!(has_save, "{discarded:?}");
-            }
+            expect_gold(world, "n2", &Order::Read, 101);
         });
     }
 }
@@ -207,9 +265,9 @@ fn a_save_is_discarded_if_one_of_its_two_nodes_restarts_empty_while_the_other_is
 #[ignore = "slow"]
 fn the_larger_side_wins_if_one_of_its_two_nodes_stops_during_the_heal() {
     for is_graceful in [true, false] {
-        run(cluster::<false>(1, 3), 3, |world| {
+        run(proceeding(cluster::<false>(1, 3)), 3, |world| {
             world.partition(&["n2"], &NODES[..2]);
-            world.run_for(secs(GRACE_SECONDS + 8));
+            world.run_for(PROCEED_TIME);
             expect_gold(world, "n0", &Order::AddAndWait(100), 101);
             expect_gold(world, "n2", &Order::AddAndWait(7), 8);
             world.heal();
@@ -228,9 +286,9 @@ fn the_larger_side_wins_if_one_of_its_two_nodes_stops_during_the_heal() {
 #[ignore = "slow"]
 fn nodes_that_start_during_the_heal_do_not_outvote_the_larger_side() {
     for simulation in [cluster::<false>(1, 5), persistent(cluster::<false>(1, 5))] {
-        run(simulation, 3, |world| {
+        run(proceeding(simulation), 3, |world| {
             world.partition(&["n0", "n3", "n4"], &["n1", "n2"]);
-            world.run_for(secs(GRACE_SECONDS + 8));
+            world.run_for(PROCEED_TIME);
             expect_gold(world, "n1", &Order::AddAndWait(100), 101);
             expect_gold(world, "n0", &Order::AddAndWait(7), 8);
             world.boot("n3");
@@ -245,9 +303,9 @@ fn nodes_that_start_during_the_heal_do_not_outvote_the_larger_side() {
 #[test]
 fn of_two_equal_sides_the_one_that_has_kept_serving_wins() {
     for (serving, stopped) in [("n0", "n1"), ("n1", "n0")] {
-        run(persistent(cluster::<false>(1, 2)), 2, |world| {
+        run(proceeding(persistent(cluster::<false>(1, 2))), 2, |world| {
             world.partition(&[serving], &[stopped]);
-            world.run_for(secs(GRACE_SECONDS + 8));
+            world.run_for(PROCEED_TIME);
             expect_gold(world, stopped, &Order::AddAndWait(7), 8);
             world.leave(stopped);
             expect_gold(world, serving, &Order::AddAndWait(100), 101);
@@ -263,12 +321,16 @@ fn of_two_equal_sides_the_one_that_has_kept_serving_wins() {
 fn a_save_that_has_waited_for_the_vote_is_confirmed_only_on_the_winning_side() {
     for seed in seeds(0..2) {
         let simulation = cluster::<false>(seed, 3).latency(secs(1) / 30..secs(1) / 10);
-        run(simulation, 3, |world| {
+        run(proceeding(simulation), 3, |world| {
             world.partition(&["n2"], &NODES[..2]);
-            world.run_for(secs(8));
+            world.run_for(PROCEED_TIME);
             expect_gold(world, "n0", &Order::AddAndWait(100), 101);
             expect_gold(world, "n2", &Order::Add(7), 8);
+            world.on("n0", async |it| it.set("met", 1).await).unwrap();
             world.heal();
+            world.until("the sides meet", secs(30), |it| {
+                value(it, "n2", "met").is_some()
+            });
             let guilds = guilds::<false>(&world.node("n2"));
             let confirmed = world.on("n2", async move |_| {
                 let save = async |number: u32| {
@@ -287,7 +349,7 @@ fn a_save_that_has_waited_for_the_vote_is_confirmed_only_on_the_winning_side() {
 #[test]
 #[ignore = "slow"]
 fn the_larger_side_wins_after_the_sides_have_forgotten_each_other() {
-    run(cluster::<false>(1, 3), 3, |world| {
+    run(proceeding(cluster::<false>(1, 3)), 3, |world| {
         let _knobs = KnobGuard::set(&[(Knob::TombstoneRetentionSeconds, 10)]);
         world.partition(&["n2"], &NODES[..2]);
         world.run_for(secs(GRACE_SECONDS + 50));
@@ -303,10 +365,10 @@ fn the_larger_side_wins_after_the_sides_have_forgotten_each_other() {
 fn sleepers_of_the_larger_side_survive_a_later_writer_in_the_same_epoch() {
     let reason = "the writer saves when it has received only an earlier snapshot of the sleeper";
     for seed in seeds_with(0..2, &[(420_008, reason), (224_854_077, reason)]) {
-        run(cluster::<true>(seed, 4), 4, |world| {
+        run(proceeding(cluster::<true>(seed, 4)), 4, |world| {
             wait_for_sleep(world, &NODES[..4]);
             world.partition(&["n3"], &NODES[..3]);
-            world.run_for(secs(GRACE_SECONDS + 8));
+            world.run_for(PROCEED_TIME);
             expect_gold(world, "n0", &Order::AddAndWait(100), 101);
             wait_for_sleep(world, &NODES[..3]);
             expect_gold(world, "n3", &Order::AddAndWait(7), 8);
@@ -319,11 +381,11 @@ fn sleepers_of_the_larger_side_survive_a_later_writer_in_the_same_epoch() {
 #[test]
 #[ignore = "slow"]
 fn an_actor_whose_copies_the_smaller_side_has_lost_does_not_expire() {
-    run(cluster::<false>(1, 6), 6, |world| {
+    run(proceeding(cluster::<false>(1, 6)), 6, |world| {
         expect_gold(world, "n0", &Order::Add(1), 2);
         world.run_for(secs(3));
         world.partition(&["n5"], &NODES[..5]);
-        world.run_for(secs(GRACE_SECONDS + 12));
+        world.run_for(PROCEED_TIME);
         assert!(
             order_all(world, "n5", &Order::Read)
                 .iter()
@@ -356,7 +418,7 @@ fn a_node_that_restarts_behind_a_partition_replaces_no_actor() {
         } else {
             simulation
         };
-        run(simulation, 3, |world| {
+        run(proceeding(simulation), 3, |world| {
             world.leave("n2");
             world.partition(&["n2"], &NODES[..2]);
             start_without_absent_nodes(world, "n2");
@@ -398,25 +460,30 @@ fn a_node_that_restarts_behind_a_partition_costs_the_others_no_lock() {
 #[test]
 #[ignore = "slow"]
 fn two_survivors_of_ten_nodes_serve_and_later_win_a_partition() {
-    run(persistent(cluster::<true>(1, 11)), 10, |world| {
-        wait_for_sleep(world, &NODES[..10]);
-        NODES[2..10].iter().for_each(|node| world.power_off(node));
-        // With so many dead members, gossip takes a varying time to suspect the last one.
-        world.until("they have timed out", secs(GRACE_SECONDS + 10), |world| {
-            let is_gone = |node| ["n0", "n1"].map(|at| world.state_of(node, at)) == [None; 2];
-            NODES[2..10].iter().copied().all(is_gone)
-        });
-        expect_gold(world, "n0", &Order::AddAndWait(1), 2);
-        wait_for_sleep(world, &NODES[..2]);
-        world.run_for(IDLE_TIMEOUT);
-        world.start("n10");
-        world.partition(&["n0"], &["n1", "n10"]);
-        world.run_for(secs(GRACE_SECONDS + 8));
-        expect_gold(world, "n10", &Order::AddAndWait(100), 102);
-        expect_gold(world, "n0", &Order::AddAndWait(7), 9);
-        heal(world);
-        expect_gold(world, "n0", &Order::Read, 102);
-    });
+    run(
+        proceeding(persistent(cluster::<true>(1, 11))),
+        10,
+        |world| {
+            wait_for_sleep(world, &NODES[..10]);
+            NODES[2..10].iter().for_each(|node| world.power_off(node));
+            // With so many dead members, gossip takes a varying time to suspect the last one.
+            world.until("they have timed out", secs(GRACE_SECONDS + 10), |world| {
+                let is_gone = |node| ["n0", "n1"].map(|at| world.state_of(node, at)) == [None; 2];
+                NODES[2..10].iter().copied().all(is_gone)
+            });
+            world.run_for(PROCEED_TIME);
+            expect_gold(world, "n0", &Order::AddAndWait(1), 2);
+            wait_for_sleep(world, &NODES[..2]);
+            world.run_for(IDLE_TIMEOUT);
+            world.start("n10");
+            world.partition(&["n0"], &["n1", "n10"]);
+            world.run_for(PROCEED_TIME);
+            expect_gold(world, "n10", &Order::AddAndWait(100), 102);
+            expect_gold(world, "n0", &Order::AddAndWait(7), 9);
+            heal(world);
+            expect_gold(world, "n0", &Order::Read, 102);
+        },
+    );
 }
 
 #[test]
@@ -459,40 +526,44 @@ fn the_larger_side_wins_with_random_lengths_orders_and_new_names_on_both_sides()
         };
         // With latency, claims change while the sides are still merging.
         let latency = secs(1) / [40, 500, 25, 100, 60][seed as usize % 5];
-        run(simulation.latency(latency / 2..latency), 5, |world| {
-            run_for_random(world, 0..10);
-            world.partition(&["n0", "n2", "n3", "n5", "n6"], &["n1", "n4", "n7"]);
-            world.run_for(secs(9));
-            let mut replacements = vec![("n2", "n5"), ("n3", "n6"), ("n4", "n7")];
-            replacements.shuffle(&mut rand::rng());
-            replacements.truncate(3 - seed as usize % 4);
-            let mut gold = 101;
-            expect_gold(world, "n0", &Order::AddAndWait(100), gold);
-            for (old, new) in replacements {
-                world.start(new);
-                world.leave(old);
-                run_for_random(world, 0..25);
-                gold += 100;
+        run(
+            proceeding(simulation.latency(latency / 2..latency)),
+            5,
+            |world| {
+                run_for_random(world, 0..10);
+                world.partition(&["n0", "n2", "n3", "n5", "n6"], &["n1", "n4", "n7"]);
+                world.run_for(PROCEED_TIME);
+                let mut replacements = vec![("n2", "n5"), ("n3", "n6"), ("n4", "n7")];
+                replacements.shuffle(&mut rand::rng());
+                replacements.truncate(3 - seed as usize % 4);
+                let mut gold = 101;
                 expect_gold(world, "n0", &Order::AddAndWait(100), gold);
-                order_all(world, "n1", &Order::Add(7));
-            }
-            run_for_random(world, 0..12);
-            // The smaller side keeps writing while the partition heals.
-            let guilds = guilds::<false>(&world.node("n1"));
-            let writes = rand::random_range(0..150);
-            world.on("n1", async move |_| {
-                tokio::task::spawn_local(async move {
-                    for id in (0..GUILDS).cycle().take(writes) {
-                        drop(guilds.get(id.to_string()).tell(Order::AddAndWait(0)));
-                        tokio::time::sleep(secs(1) / 20).await;
-                    }
+                for (old, new) in replacements {
+                    world.start(new);
+                    world.leave(old);
+                    run_for_random(world, 0..25);
+                    gold += 100;
+                    expect_gold(world, "n0", &Order::AddAndWait(100), gold);
+                    order_all(world, "n1", &Order::Add(7));
+                }
+                run_for_random(world, 0..12);
+                // The smaller side keeps writing while the partition heals.
+                let guilds = guilds::<false>(&world.node("n1"));
+                let writes = rand::random_range(0..150);
+                world.on("n1", async move |_| {
+                    tokio::task::spawn_local(async move {
+                        for id in (0..GUILDS).cycle().take(writes) {
+                            drop(guilds.get(id.to_string()).tell(Order::AddAndWait(0)));
+                            tokio::time::sleep(secs(1) / 20).await;
+                        }
+                    });
                 });
-            });
-            heal(world);
-            expect_gold(world, "n1", &Order::Read, gold);
-            world.crash("n0");
-            world.run_for(secs(2));
-            expect_gold(world, "n1", &Order::Read, gold);
-        });
+                heal(world);
+                expect_gold(world, "n1", &Order::Read, gold);
+                world.crash("n0");
+                world.run_for(secs(2));
+                expect_gold(world, "n1", &Order::Read, gold);
+            },
+        );
     }
 }

@@ -1,8 +1,8 @@
 //! Actor messages, snapshots and panics, in a cluster without faults.
 
 use futures::future::join_all;
+use headcount::Presence as _;
 use headcount::actors::ActorError;
-use headcount::{HomeRequires, Presence as _};
 use headcount_simulations::Simulation;
 use tokio::time::sleep;
 
@@ -15,7 +15,7 @@ use crate::tasks::{spawn, wait_for_task};
 
 #[test]
 fn concurrent_creates_reach_the_same_actor_deterministically() {
-    cluster(1, HomeRequires::Any).run_twice(|world| {
+    cluster(1).run_twice(|world| {
         world.start_all();
         let add = async |node| {
             tallies(&node)
@@ -245,7 +245,7 @@ fn without_a_host_each_call_says_so() {
 #[test]
 fn full_memory_stops_no_actor_and_only_delays_its_snapshot() {
     run_scenario(
-        cluster(1, HomeRequires::Any).configure(|config| config.limits.max_memory_bytes = 1 << 20),
+        cluster(1).configure(|config| config.limits.max_memory_bytes = 1 << 20),
         |world| {
             let [host, other, _] = create(world, "a");
             world.on(host, async |presence| {

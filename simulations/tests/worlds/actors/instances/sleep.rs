@@ -10,6 +10,7 @@ use crate::actors::guild::{
     IDLE_TIMEOUT, Order, cluster, create, event_count, guilds, host_of, order, other_than,
     persistent, running_nodes,
 };
+use crate::actors::split_brain::{PROCEED_TIME, proceeding};
 use crate::actors::tally::run_scenario;
 use crate::inspect::secs;
 
@@ -154,8 +155,8 @@ fn no_call_overtakes_a_tell_to_an_actor_that_sleeps_or_is_falling_asleep() {
 
 #[test]
 #[ignore = "slow"]
-fn an_actor_stays_awake_with_a_seat_and_during_a_partition() {
-    run_scenario(cluster::<true>(1, 3), |world| {
+fn an_actor_stays_awake_with_a_seat_and_keeps_its_state_if_it_sleeps_during_a_partition() {
+    run_scenario(proceeding(cluster::<true>(1, 3)), |world| {
         let host = create(world, "n0", "a");
         let handle = guilds::<true>(&world.node(&host));
         let seat = world.on(&host, async move |_| handle.join("a", "ann").await.unwrap());
@@ -168,7 +169,7 @@ fn an_actor_stays_awake_with_a_seat_and_during_a_partition() {
         world.run_for(secs(4));
         world.on(&host, async move |_| drop(seat));
         order(world, &host, "a", Order::AddAndWait(5));
-        world.run_for(secs(15));
+        world.run_for(PROCEED_TIME);
         world.heal();
         world.until("the actor sleeps", secs(45), |world| {
             actor_count(world) == 0

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use headcount::HomeRequires::{Any, Majority};
 use headcount::actors::ActorError;
 use headcount::{Presence as _, Watching as _};
 use headcount_simulations::{Simulation, World, seeds};
@@ -15,6 +14,7 @@ use crate::actors::guild::{
     Order, cluster, create, event_count, guilds, host_of, order, other_than, persistent,
     running_nodes, try_order,
 };
+use crate::actors::split_brain::{PROCEED_TIME, proceeding};
 use crate::actors::tally::run_scenario;
 use crate::inspect::{secs, value};
 
@@ -80,8 +80,7 @@ fn periodic_snapshots_reach_two_nodes_unless_the_cluster_is_small_or_the_kind_as
 #[test]
 fn an_actor_survives_its_host_and_either_backup_node() {
     for seed in seeds(0..2) {
-        let requires = [Any, Majority][seed as usize / 2 % 2];
-        let simulation = cluster::<false>(seed, 5).configure(|it| it.home_requires = requires);
+        let simulation = cluster::<false>(seed, 5);
         run_scenario(simulation, |world| {
             let [host, backups @ ..] = create_with_copies(world);
             world.crash(&host);
@@ -229,7 +228,7 @@ fn an_actor_waits_for_a_paused_backup_node_or_a_disk() {
 #[ignore = "slow"]
 fn a_side_without_a_copy_does_not_restore_the_actor_and_one_with_a_copy_loses_at_the_heal() {
     for isolates_all_copies in [true, false] {
-        run_scenario(cluster::<false>(1, 7), |world| {
+        run_scenario(proceeding(cluster::<false>(1, 7)), |world| {
             let nodes = create_with_copies(world);
             let minority = if isolates_all_copies { 0..3 } else { 2..3 };
             let minority: Vec<&str> = nodes[minority].iter().map(String::as_str).collect();
@@ -237,7 +236,7 @@ fn a_side_without_a_copy_does_not_restore_the_actor_and_one_with_a_copy_loses_at
             let others = all.iter().map(String::as_str);
             let others: Vec<&str> = others.filter(|it| !minority.contains(it)).collect();
             world.partition(&minority, &others);
-            world.run_for(secs(13));
+            world.run_for(PROCEED_TIME);
             let starts = if isolates_all_copies { 1 } else { 2 };
             assert_eq!(event_count("a started"), starts);
             order(world, &nodes[0], "a", Order::Add(1));

@@ -1,7 +1,6 @@
-//! With `majority`, the log confirms saves and awards, whatever a host believes of the other nodes.
+//! The log confirms saves and awards, whatever a host believes of the other nodes.
 
 use futures::future::join_all;
-use headcount::HomeRequires;
 use headcount_simulations::{Simulation, World, seeds};
 
 use crate::actors::guild::{
@@ -14,7 +13,6 @@ pub(crate) const VOTERS: [&str; 3] = ["n0", "n1", "n2"];
 /// Runs a scenario in which all nodes have started, and each guild has one gold.
 pub(crate) fn run(simulation: Simulation, scenario: impl FnOnce(&mut World) + Send) {
     let simulation = simulation.tick(secs(1) / 50).configure(|config| {
-        config.home_requires = HomeRequires::Majority;
         config.voters = VOTERS.map(String::from).into();
     });
     simulation.fail_on_panics().run(|world| {

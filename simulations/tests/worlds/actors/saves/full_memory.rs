@@ -1,6 +1,5 @@
 //! What must work at `max_memory_bytes`, so that a game can free memory.
 
-use headcount::HomeRequires::{self, Any, Majority};
 use headcount::{Error, Presence as _};
 use headcount_simulations::World;
 
@@ -13,10 +12,9 @@ use crate::inspect::secs;
 
 pub(crate) const LIMIT_BYTES: usize = 1 << 20;
 
-fn run(nodes: usize, home_requires: HomeRequires, scenario: impl FnOnce(&mut World) + Send) {
+fn run(nodes: usize, scenario: impl FnOnce(&mut World) + Send) {
     let simulation = cluster::<true>(1, nodes).configure(move |config| {
         config.limits.max_memory_bytes = LIMIT_BYTES;
-        config.home_requires = home_requires;
     });
     run_scenario(simulation, scenario);
 }
@@ -40,8 +38,8 @@ fn key_count(world: &World) -> usize {
 #[test]
 #[ignore = "slow"]
 fn sleepers_get_their_alarms_answer_and_end() {
-    for (nodes, home_requires) in [(1, Any), (3, Majority), (4, Any)] {
-        run(nodes, home_requires, |world| {
+    for nodes in [1, 3, 4] {
+        run(nodes, |world| {
             create(world, "n0", "a");
             order(world, "n0", "a", Order::SetAlarm(secs(9), secs(1)));
             wait_for_sleep(world);
@@ -67,7 +65,7 @@ fn sleepers_get_their_alarms_answer_and_end() {
 
 #[test]
 fn an_actor_restarts_moves_and_fails_over_but_none_is_created() {
-    run(3, Any, |world| {
+    run(3, |world| {
         let host = create(world, "n0", "a");
         order(world, "n0", "a", Order::AddAndWait(1));
         fill_memory(world);
@@ -92,7 +90,7 @@ fn an_actor_restarts_moves_and_fails_over_but_none_is_created() {
 #[test]
 fn a_state_that_has_grown_a_little_survives_a_crash_but_cannot_keep_growing() {
     for (padding, growth) in [(0, 1024), (40_000, 10_000)] {
-        run(3, Any, |world| {
+        run(3, |world| {
             let host = create(world, "n0", "a");
             let caller = other_than(world, &[&host]);
             let save = |world: &mut World, padding| {
@@ -114,7 +112,7 @@ fn a_state_that_has_grown_a_little_survives_a_crash_but_cannot_keep_growing() {
 #[test]
 fn a_job_under_a_lock_deletes_a_leaderboard_with_its_records() {
     const PLAYERS: usize = 30;
-    run(2, Any, |world| {
+    run(2, |world| {
         let node = world.node("n0");
         let wins = world.on("n0", async move |_| {
             let wins = node.leaderboard("wins").await.unwrap();

@@ -2,7 +2,7 @@
 
 use actix::prelude::*;
 use headcount::actors::{ActorError, Actors, Calls, Here, Hosted};
-use headcount::{HomeRequires, Node, Presence as _};
+use headcount::{Node, Presence as _};
 use headcount_simulations::{Simulation, World};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -113,17 +113,10 @@ fn duels(node: &Node) -> Actors<Duel> {
 }
 
 fn run(scenario: impl FnOnce(&mut World) + Send) {
-    run_with(HomeRequires::Any, scenario);
-}
-
-fn run_with(requires: HomeRequires, scenario: impl FnOnce(&mut World) + Send) {
-    let simulation = Simulation::new(1)
-        .configure(|config| config.home_requires = requires)
-        .tick(secs(1) / 200)
-        .node(async |server| {
-            let _hosting = duels(server.node()).host().await?;
-            std::future::pending().await
-        });
+    let simulation = Simulation::new(1).tick(secs(1) / 200).node(async |server| {
+        let _hosting = duels(server.node()).host().await?;
+        std::future::pending().await
+    });
     run_scenario(simulation, scenario);
 }
 
@@ -229,8 +222,8 @@ fn a_non_finite_float_is_an_error_in_a_message_and_in_a_snapshot() {
 }
 
 #[test]
-fn with_majority_a_partitioned_host_confirms_no_save() {
-    run_with(HomeRequires::Majority, |world| {
+fn a_partitioned_host_confirms_no_save() {
+    run(|world| {
         let [host, others @ ..] = create(world, "a");
         world.partition(&[host], &others);
         let saved = divide(world, host, Divide(1.0, 2.0)).unwrap();

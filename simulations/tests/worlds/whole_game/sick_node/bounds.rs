@@ -17,9 +17,9 @@ pub(super) const BESIDE_SICK_LEADER: Duration = ms(500);
 /// For this long, such a call counts as one at the onset.
 pub(super) const ONSET: Duration = ms(2_000);
 
-/// The bounds of a call on a key with a healthy home, while the homes change and afterwards.
-pub(super) const CHANGING_HOMES: Duration = ms(2_500);
-pub(super) const STABLE_HOMES: Duration = ms(600);
+/// The bounds of an atomic command with a healthy leader, until the failover and afterwards.
+pub(super) const UNTIL_FAILOVER: Duration = ms(2_500);
+pub(super) const AFTER_FAILOVER: Duration = ms(600);
 
 /// The longest default timeout, that of a call to an actor, and one `subscribe_wait`.
 pub(super) const TIMEOUT: Duration = ms(17_000);
@@ -35,9 +35,9 @@ pub(super) enum Needs {
     PromptPeers,
     /// Only certain nodes, which are healthy.
     HealthyNodes,
-    HealthyHome,
-    /// A key whose home node or leader was the sick node.
-    SickHome,
+    HealthyLeader,
+    /// The leader, which was the sick node.
+    SickLeader,
     /// A lock that the sick node may have got first.
     SickWaiter,
     /// The sick node itself, alone or among all nodes.
@@ -73,7 +73,7 @@ impl Call {
     pub(super) fn phase(&self, fault: Fault) -> Phase {
         let onset = match self.needs {
             Needs::PromptPeers | Needs::HealthyNodes => ONSET,
-            Needs::HealthyHome | Needs::SickHome | Needs::SickWaiter | Needs::SickNode => {
+            Needs::HealthyLeader | Needs::SickLeader | Needs::SickWaiter | Needs::SickNode => {
                 failover(fault)
             }
         };
@@ -115,7 +115,7 @@ impl Call {
             return (AFTERWARDS, false);
         }
         if fault == Fault::Distant {
-            let round_trips = round_trips::of(self.name, case.home_requires);
+            let round_trips = round_trips::of(self.name);
             return (AFTERWARDS + 2 * DISTANCE * round_trips, false);
         }
         let until_failover = (FAULT + failover(fault)).saturating_sub(self.began);
@@ -124,11 +124,11 @@ impl Call {
             Needs::PromptPeers if is_stable && has_sick_leader => (BESIDE_SICK_LEADER, false),
             Needs::PromptPeers | Needs::HealthyNodes if is_stable => (AFTERWARDS, false),
             Needs::PromptPeers | Needs::HealthyNodes => (AT_ONSET, false),
-            Needs::SickHome if !until_failover.is_zero() => {
-                (until_failover.max(CHANGING_HOMES), true)
+            Needs::SickLeader if !until_failover.is_zero() => {
+                (until_failover.max(UNTIL_FAILOVER), true)
             }
-            Needs::HealthyHome | Needs::SickHome if is_stable => (STABLE_HOMES, false),
-            Needs::HealthyHome | Needs::SickHome => (CHANGING_HOMES, false),
+            Needs::HealthyLeader | Needs::SickLeader if is_stable => (AFTER_FAILOVER, false),
+            Needs::HealthyLeader | Needs::SickLeader => (UNTIL_FAILOVER, false),
             Needs::SickWaiter => {
                 let until_onset = FAULT.saturating_sub(self.began);
                 (until_onset + lock_failover(fault), false)
@@ -138,7 +138,7 @@ impl Call {
     }
 }
 
-/// How long after the onset the keys of the sick node are served again.
+/// How long after the onset a sick leader has been replaced.
 pub(super) fn failover(fault: Fault) -> Duration {
     match fault {
         Fault::Paused => ms(5_000),

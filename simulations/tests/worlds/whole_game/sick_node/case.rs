@@ -1,12 +1,11 @@
 //! The cluster and the fault of a seed.
 //!
-//! Any 64 consecutive seeds have each of the 64 cases: every combination of fault, size, mode and
-//! whether the first node is sick. Any 192 also combine them with each length of a stall.
+//! Any 64 consecutive seeds have each of the 64 cases: every combination of fault, size, `cluster_size`
+//! and whether the first node is sick. Any 192 also combine them with each length of a stall.
 
 use std::fmt;
 use std::time::Duration;
 
-use headcount::HomeRequires;
 use headcount_simulations::generator::SeededRng;
 use headcount_simulations::{Simulation, World};
 
@@ -22,7 +21,7 @@ pub(super) struct Case {
     seed: u64,
     pub(super) fault: Fault,
     pub(super) nodes: usize,
-    pub(super) home_requires: HomeRequires,
+    has_cluster_size: bool,
     pub(super) sick: usize,
     /// Whether only every third round has calls, except when the fault begins and ends. That saves
     /// processor time in the seeds below 64.
@@ -90,7 +89,7 @@ impl Case {
             seed,
             fault: Fault::ALL[digit(1, 8)],
             nodes,
-            home_requires: [HomeRequires::Any, HomeRequires::Majority][digit(16, 2)],
+            has_cluster_size: digit(16, 2) == 1,
             // The first node usually leads.
             sick: [1 + rng.index(nodes - 1), 0][digit(32, 2)],
             is_light: seed < 64,
@@ -105,8 +104,7 @@ impl Case {
             .latency(ms(1)..ms(3))
             .fail_on_panics()
             .configure(|config| {
-                config.home_requires = self.home_requires;
-                if self.home_requires == HomeRequires::Majority {
+                if self.has_cluster_size {
                     config.set_cluster_size(self.nodes);
                 }
                 config.resp.listen = Some("127.0.0.1:6379".to_owned());
@@ -166,11 +164,7 @@ impl Case {
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "n{} of {}, {:?}, {:?}",
-            self.sick, self.nodes, self.home_requires, self.fault
-        )?;
+        write!(f, "n{} of {}, {:?}", self.sick, self.nodes, self.fault)?;
         if self.fault == Fault::Starved {
             write!(f, " for {:?} at a time", self.stall)?;
         }

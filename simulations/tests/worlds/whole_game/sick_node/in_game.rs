@@ -90,7 +90,6 @@ impl Sickness {
         }
         let (presence, lock) = (server.presence(), server.node().lock(server.name()).await?);
         while server.now() < UNTIL {
-            // With `any`, these keys have all nodes as their homes.
             let (key, began_at) = (format!("cooldown:{}", rand::random::<u8>()), server.now());
             let outcome = presence.set_nx_ex(key, "", 1).await;
             if began_at >= RECOVERED {

@@ -1,9 +1,7 @@
-//! Calls that run on a key's home node. Healthy nodes keep their locks and get free ones, and each
+//! Calls that run on the leader. Healthy nodes keep their locks and get free ones, and each
 //! holder reads what its predecessor wrote.
 
-use headcount::membership::NodeId;
-use headcount::{HomeRequires, Presence as _};
-use headcount_presence::internal::award_record;
+use headcount::Presence as _;
 use tokio::time::{sleep, timeout};
 
 use super::bounds::{Needs, ms};
@@ -12,7 +10,6 @@ use super::host::{Host, ledger, on, spawn_on};
 use super::run::{FAULT, Round};
 use crate::inspect::secs;
 
-/// Enough that some have the sick node as their home.
 const HELD_LOCKS_PER_NODE: usize = 4;
 
 pub(super) fn hold_locks(case: Case) {
@@ -40,10 +37,7 @@ pub(super) fn start(round: Round) {
     spawn_on(caller, async move |host| pass_lock(host, round).await);
     spawn_on(caller, async move |host| take_seats(host, round).await);
     spawn_on(caller, async move |host| award(host, round).await);
-    // With `any`, an isolated node that wants a held lock takes it over, and ends the holder's lease.
-    let may_take_over =
-        round.case.home_requires == HomeRequires::Any && round.case.fault.isolates();
-    if round.time() <= FAULT || round.calls_sick_node() && !may_take_over {
+    if round.time() <= FAULT || round.calls_sick_node() {
         spawn_on(caller, async move |host| {
             queue_behind_sick_node(host, round).await
         });
@@ -53,7 +47,7 @@ pub(super) fn start(round: Round) {
 async fn set_nx(host: &Host, round: Round) -> Option<()> {
     let (presence, key) = (host.node.presence(), round.name("cooldown"));
     let is_set = host
-        .call("set_nx", home(round, &key), presence.set_nx(&key, ""))
+        .call("set_nx", leader(), presence.set_nx(&key, ""))
         .await?;
     host.check(is_set, "set_nx refuses a new key", &key);
     Some(())
@@ -61,9 +55,8 @@ async fn set_nx(host: &Host, round: Round) -> Option<()> {
 
 async fn pass_lock(host: &Host, round: Round) -> Option<()> {
     let name = round.name("job");
-    let needs = lock_home(round, &name);
     let lock = host
-        .call("try_lock", needs, host.node.try_lock(&name))
+        .call("try_lock", leader(), host.node.try_lock(&name))
         .await?;
     host.check(
         lock.is_some() || may_lose_leases(round.case),
@@ -73,14 +66,12 @@ async fn pass_lock(host: &Host, round: Round) -> Option<()> {
     let lock = lock?;
     host.node.presence().set(&name, "done").await.unwrap();
     drop(lock);
-    succeed_holder(round, name, "lock after a release", needs).await
+    succeed_holder(round, name, "lock after a release", leader()).await
 }
 
 async fn queue_behind_sick_node(host: &Host, round: Round) -> Option<()> {
     let name = round.name("auction");
-    let lock = host
-        .call("lock", lock_home(round, &name), host.node.lock(&name))
-        .await?;
+    let lock = host.call("lock", leader(), host.node.lock(&name)).await?;
     spawn_on(round.case.sick, async move |host| {
         timeout(secs(2), host.node.lock(round.name("auction"))).await
     });
@@ -112,14 +103,13 @@ async fn succeed_holder(
 /// Three players come to a table for two, through alternating nodes.
 async fn take_seats(host: &Host, round: Round) -> Option<()> {
     let table = round.name("duel");
-    let needs = lock_home(round, &format!("headcount:seats:1:{table}"));
     let mut seats = Vec::new();
     for turn in 0..3 {
         let seat = on(round.case.healthy(round.number + turn), async move |host| {
             let roster = host.node.roster::<()>(round.name("duel"));
             host.call(
                 "try_track",
-                needs,
+                leader(),
                 roster.try_track(turn.to_string(), &(), 2),
             )
             .await
@@ -137,10 +127,9 @@ async fn take_seats(host: &Host, round: Round) -> Option<()> {
 /// Two nodes award a point to one player at once, so that one of them has to queue.
 async fn award(host: &Host, round: Round) -> Option<()> {
     let player = round.name("winner");
-    let needs = home(round, &award_record::key("wins", &player));
     let award = async move |host: &Host| {
         let (player, quest) = (round.name("winner"), name(host.index));
-        host.call("award", needs, host.wins.award(&player, &quest, 1))
+        host.call("award", leader(), host.wins.award(&player, &quest, 1))
             .await
     };
     let (one, other) = tokio::join!(on(round.caller(), award), on(round.neighbour(), award));
@@ -148,24 +137,10 @@ async fn award(host: &Host, round: Round) -> Option<()> {
     Some(())
 }
 
-fn lock_home(round: Round, name: &str) -> Needs {
-    home(round, &format!("headcount:lock:1:{name}"))
-}
-
-/// Whether the sick node was a key's home before the fault.
-fn home(round: Round, key: &str) -> Needs {
-    let case = round.case;
-    let is_sick = if case.home_requires == HomeRequires::Majority {
-        ledger(|it| it.report.has_sick_leader)
+fn leader() -> Needs {
+    if ledger(|it| it.report.has_sick_leader) {
+        Needs::SickLeader
     } else {
-        let nodes: Vec<_> = (0..case.nodes)
-            .map(|it| NodeId::new(name(it)).unwrap())
-            .collect();
-        headcount_cluster::home(key.as_bytes(), &nodes) == Some(&nodes[case.sick])
-    };
-    if is_sick {
-        Needs::SickHome
-    } else {
-        Needs::HealthyHome
+        Needs::HealthyLeader
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::bounds::{
-    AFTERWARDS, AT_ONSET, BESIDE_SICK_LEADER, CHANGING_HOMES, ONSET, STABLE_HOMES, TIMEOUT,
+    AFTER_FAILOVER, AFTERWARDS, AT_ONSET, BESIDE_SICK_LEADER, ONSET, TIMEOUT, UNTIL_FAILOVER,
     failover, lock_failover,
 };
 use super::case::Fault;
@@ -30,17 +30,17 @@ fn the_manual_states_the_bounds_of_the_checker() {
 fn calls() -> String {
     let [onset, at_onset, afterwards, sick_leader] =
         [ONSET, AT_ONSET, AFTERWARDS, BESIDE_SICK_LEADER].map(seconds);
-    let [changing, stable, timeout] = [CHANGING_HOMES, STABLE_HOMES, TIMEOUT].map(seconds);
+    let [changing, stable, timeout] = [UNTIL_FAILOVER, AFTER_FAILOVER, TIMEOUT].map(seconds);
     format!(
         "| longest call on a healthy server | when the fault begins or ends | in between |\n\
          |---|---|---|\n\
          | an exclusive login, `end`, `subscribe`, connecting a socket, joining a room | {at_onset} \
-         | {afterwards} after the first {onset}, or {sick_leader} if the sick server led a `majority` cluster |\n\
+         | {afterwards} after the first {onset}, or {sick_leader} if the sick server was the leader |\n\
          | `track`, and requests and other room operations for healthy servers | {at_onset} \
          | {afterwards} after the first {onset} |\n\
-         | atomic commands, locks, seats and awards, with a healthy home node | {changing} \
+         | atomic commands, locks, seats and awards, with a healthy leader | {changing} \
          | {stable} after the failover |\n\
-         | the same, with the sick server as the home node or leader \
+         | the same, with the sick server as the leader \
          | until the failover, or {changing} if that is longer; it can fail before the failover \
          | {stable} after the failover |\n\
          | calls that need the sick server, such as confirmed saves and those that ask every node \
@@ -49,7 +49,7 @@ fn calls() -> String {
 }
 
 fn failovers() -> String {
-    let header = "| the sick server | its keys fail over within | a lock that it was waiting for passes on within |";
+    let header = "| the sick server | is replaced as the leader within | a lock that it was waiting for passes on within |";
     let rows = Fault::ALL.into_iter().filter_map(|fault| {
         let [keys, lock] = [failover(fault), lock_failover(fault)].map(seconds);
         Some(format!("| {} | {keys} | {lock} |", describe(fault)?))
@@ -78,12 +78,13 @@ fn distance() -> String {
 }
 
 fn round_trips() -> String {
-    let rows = ROUND_TRIPS.map(|it| format!("| {} | {} | {} |", it.label, it.any, it.majority));
-    table("| call | with `any` | with `majority` |", rows)
+    let rows = ROUND_TRIPS.map(|it| format!("| {} | {} |", it.label, it.count));
+    table("| call | round trips |", rows)
 }
 
 fn table(header: &str, rows: impl IntoIterator<Item = String>) -> String {
-    let mut lines = vec![header.to_owned(), "|---|---|---|".to_owned()];
+    let rule = "|---".repeat(header.matches('|').count() - 1) + "|";
+    let mut lines = vec![header.to_owned(), rule];
     lines.extend(rows);
     lines.join("\n")
 }

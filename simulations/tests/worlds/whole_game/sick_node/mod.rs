@@ -32,7 +32,7 @@ use crate::seeds::{Failures, seeds_with};
 /// Most of them come closest to a bound, or have exceeded one.
 const EXTRA_SEEDS: [(u64, &str); 9] = [
     (13, "a waiter that loses large packets gets the lock"),
-    (24, "a pause, with five nodes and `majority`"),
+    (24, "a pause, with five nodes"),
     (52, "logins and joins wait for a leader with a broken link"),
     (54, "awards and a contended lock call a distant leader"),
     (57, "logins and joins wait for a starved leader"),
@@ -47,7 +47,7 @@ const EXTRA_SEEDS: [(u64, &str); 9] = [
 #[test]
 #[ignore = "slow"]
 fn a_sick_node_harms_only_its_own_players() {
-    // The range has each fault with three nodes and `any`.
+    // The range has each fault with three nodes.
     let seeds = seeds_with(0..8, &EXTRA_SEEDS);
     let mut delays = DelayTable::default();
     let mut failures = Failures::default();
