@@ -141,6 +141,7 @@ impl State {
     fn begin_membership(&mut self, me: &Member) {
         self.atomic.primary.incarnation = Some(me.incarnation);
         self.consensus = Consensus::new(me.origin());
+        self.consensus.machine = me.addr.ip();
         self.pubsub.expect_peers();
     }
 

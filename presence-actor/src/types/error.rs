@@ -157,32 +157,32 @@ pub enum Error {
         /// The confirmations that were needed.
         wanted: usize,
     },
-    /// This node is not ready, or the key's home node cannot execute the command now. It can be retried,
+    /// This node is not ready, or the leader cannot execute the command now. It can be retried,
     /// and had no effect, except that a pop may have removed an element. This node then puts the element
     /// back, which can be after later pops. If this node stops first, the element is lost.
     #[error("TRYAGAIN {0}")]
     TryAgain(TryAgain),
-    /// The key's home node stopped responding, was partitioned away or lags far behind, or this node
+    /// The leader stopped responding, was partitioned away or lags far behind, or this node
     /// left before the reply arrived. The command may have been executed, or may still be.
     #[error(
-        "ERR the outcome is unknown: the key's home node stopped responding or was partitioned \
+        "ERR the outcome is unknown: the leader stopped responding or was partitioned \
          from other nodes, or its link is saturated, or this node left first; the command may have been \
          executed, or may still be"
     )]
     OutcomeUnknown,
-    /// The key's home node rejected a command that this node allows, because the two nodes have
+    /// The leader rejected a command that this node allows, because the two nodes have
     /// different limits.
-    #[error("ERR the key's home node ({home}) refused the command: {reason}")]
+    #[error("ERR the leader ({home}) refused the command: {reason}")]
     RefusedByHome {
-        /// The name of the home node.
+        /// The name of the leader.
         home: String,
-        /// The reason reported by the home node.
+        /// The reason reported by the leader.
         reason: String,
     },
-    /// An atomic write was attempted through an owned or session handle. The key's home node
+    /// An atomic write was attempted through an owned or session handle. The leader
     /// performs the write, so its entries cannot be owned by this node or session.
     #[error(
-        "ERR this command writes on the key's home node, so its entries cannot be owned by a node \
+        "ERR this command writes on the leader, so its entries cannot be owned by a node \
          or a session; use a handle for shared entries, or `Node::lock` for a lock that is \
          released when its node stops"
     )]
@@ -212,7 +212,7 @@ pub enum Error {
          From a roster's guard, this can also mean that a kick or a later login has ended its session"
     )]
     Closed,
-    /// `home_requires` is `majority`, and too few voters have room on their volumes. Commands that
+    /// Too few voters have room on their volumes. Commands that
     /// add no data still work.
     #[error(
         "OOM command not allowed: the volume of the voter {node} is nearly full; delete keys, or \
@@ -308,22 +308,22 @@ impl Error {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum TryAgain {
-    /// `home_requires` is `majority`, `voters` is not set, and not more than half of the voters are
-    /// Up.
-    #[error(
-        "only {up} of the {known} nodes that vote are up, and home_requires is majority; \
-         restart or reconnect the missing nodes, or FORGET those that are permanently lost"
-    )]
+    /// There can be no leader, because too few voters are Up, and the others may be running behind a
+    /// partition or have results on their disks.
+    #[error("there is no leader, because only {up} of the {known} nodes that vote are up; {}", remedy(.absent))]
+    #[non_exhaustive]
     NoMajority {
         /// Voters that are Up, including this node if it is one.
         up: usize,
         /// The number of voters.
         known: usize,
+        /// The nodes to restart, or to pass to `FORGET` if they have stopped for good.
+        absent: Vec<String>,
     },
-    /// The home node was unreachable or could not serve in time, because nodes are joining or
+    /// The leader was unreachable or could not serve in time, because nodes are joining or
     /// leaving or disagree about the membership. A pop [may have removed an element](Error::TryAgain).
     #[error(
-        "the key's home node did not serve the command in time; nodes are joining or leaving, or \
+        "the leader did not serve the command in time; nodes are joining or leaving, or \
          some cannot reach each other; it had no effect, except that a pop may have removed an \
          element, which this node puts back unless it stops first"
     )]
@@ -338,12 +338,12 @@ pub enum TryAgain {
         /// The confirmations that were needed.
         wanted: usize,
     },
-    /// The home node's queue of waiting commands is full.
-    #[error("too many commands are queued on the key's home node")]
+    /// The leader's queue of waiting commands is full.
+    #[error("too many commands are queued on the leader")]
     Overloaded,
-    /// `home_requires` is `majority`, and not more than half of the `voters` are Up and caught up.
+    /// Not more than half of the `voters` are Up and caught up.
     #[error(
-        "only {up} of {voters} voters are up and have caught up, and home_requires is majority; \
+        "only {up} of {voters} voters are up and have caught up; \
          restart or reconnect the missing voters; in a new or upgraded cluster, all must meet once"
     )]
     NoVoters {
@@ -360,23 +360,26 @@ pub enum TryAgain {
          that are permanently lost"
     )]
     StaleExpiry,
-    /// `home_requires` is `majority`, and too many nodes were restarted while another is absent.
-    /// The absent node may hold results that the restarted nodes would return a second time.
+    /// Too many nodes were restarted while another is absent, or a new cluster is incomplete. The
+    /// absent node may hold results that the others would return a second time.
     #[error(
         "only {caught_up} of the {known} known nodes may vote, because an absent node may hold \
-         the results of earlier atomic commands; start all nodes of the cluster, or see this \
-         node's log"
+         the results of earlier atomic commands; {}",
+        remedy(.absent)
     )]
+    #[non_exhaustive]
     NotCaughtUp {
         /// Nodes that are Up and count towards a majority, this one included where it does.
         caught_up: usize,
         /// The number of voters, or before the first election of known nodes.
         known: usize,
+        /// The nodes to start, or to pass to `FORGET`, as far as their names are known.
+        absent: Vec<String>,
     },
     /// The turn of a caller of `try_track` did not come within `home_wait`.
     #[error(
-        "the request for a seat was not decided in time, and took no seat; a node that admits \
-         players to this roster, or its home node, is paused, overloaded or unreachable; try again"
+        "the request for a seat was not decided in time, and took no seat; the leader \
+         is paused, overloaded or unreachable; try again"
     )]
     SeatNotDecided,
     /// This node lacks the cluster's data. An asynchronous call has waited for `home_wait`.
@@ -389,6 +392,19 @@ pub enum TryAgain {
         /// What the node is waiting for, as a sentence without its subject.
         reason: String,
     },
+}
+
+/// How an operator brings back a leader.
+fn remedy(absent: &[String]) -> String {
+    if absent.is_empty() {
+        return "start all `cluster_size` nodes, or run `PROCEED` on this node if no other is running".to_owned();
+    }
+    format!(
+        "restart or reconnect {}. If you are sure that no such process is running or will return, \
+         run `FORGET {}` on this node",
+        absent.join(", "),
+        absent.join(" ")
+    )
 }
 
 /// Formats a key for an error message: non-printable bytes are escaped, and it is truncated to 64

@@ -78,13 +78,13 @@ pub const MAX_POSITION: i64 = i64::MAX >> 2;
 /// more is split into several operations.
 pub const MAX_OBSERVED_COUNTS: usize = 4096;
 
-/// Maximum number of commands queued on a home node until it may serve.
+/// Maximum number of commands queued on the leader.
 pub const MAX_PARKED_COMMANDS: usize = 100_000;
 
-/// Maximum total bytes of the commands queued on a home node.
+/// Maximum total bytes of the commands queued on the leader.
 pub const MAX_PARKED_BYTES: usize = 64 * 1024 * 1024;
 
-/// Number of recent pops remembered to detect that two home nodes popped the same element, so that
+/// Number of recent pops remembered to detect that two leaders popped the same element, so that
 /// it is requeued once.
 pub const MAX_POPPED_ELEMENTS: usize = 100_000;
 
@@ -92,7 +92,7 @@ pub const MAX_POPPED_ELEMENTS: usize = 100_000;
 /// requeued.
 pub const MAX_POPS_PER_ELEMENT: usize = 16;
 
-/// Maximum blocked pops that a home node holds for one calling node. Further ones are ignored.
+/// Maximum blocked pops that the leader holds for one calling node. Further ones are ignored.
 pub const MAX_WAITERS_PER_CALLER: usize = 1_000_000;
 
 /// How long counter tombstones and dead origins are retained after a peer times out, since it may
@@ -164,7 +164,7 @@ pub const MAX_TRIMMED_PER_PUBLISH: usize = 1024;
 /// The least time for which a history keeps its last id after all its messages have expired.
 pub const HISTORY_LINGER: Duration = Duration::from_mins(5);
 
-/// Maximum number of configured voters. Each must respond before a home node replies, and five
+/// Maximum number of configured voters. Most must respond before the leader replies, and five
 /// already tolerate two failures.
 pub const MAX_VOTERS: usize = 31;
 
@@ -232,14 +232,12 @@ pub struct Limits {
     /// Most requests of one name that this node handles concurrently. Beyond it callers get a busy
     /// error. Default 10,000.
     pub max_handled_requests: usize,
-    /// How long an atomic command waits for its key's home node. Default 10 s, so that it outlasts
-    /// failure detection.
+    /// How long an atomic command waits for the leader. Default 10 s, so that it outlasts failure
+    /// detection.
     pub home_wait: Duration,
-    /// The nodes that must agree before a home node serves. Must be the same on all nodes. Default
-    /// `Any`.
+    /// Whether a minority may continue by itself. Must be the same on all nodes. Default `Majority`.
     pub home_requires: HomeRequires,
-    /// The nodes that count towards a majority when `home_requires` is [`HomeRequires::Majority`],
-    /// at most [`MAX_VOTERS`]. Default: empty, so the cluster chooses up to five nodes.
+    /// The nodes that count towards a majority, at most [`MAX_VOTERS`]. Default: empty, so the cluster chooses up to five nodes.
     pub voters: BTreeSet<NodeId>,
     /// The expected cluster size. A node is ready once more than half of that many nodes have met.
     /// Default 0: no wait.
@@ -255,6 +253,9 @@ pub struct Limits {
     /// Whether this node may become the primary, which follows from the setting `resp.mode`.
     #[doc(hidden)]
     pub is_primary_candidate: bool,
+    /// The setting `zone`, over which voters are spread.
+    #[doc(hidden)]
+    pub zone: Option<String>,
 }
 
 impl Limits {
@@ -320,6 +321,7 @@ impl Default for Limits {
             client_grace: Duration::from_secs(5),
             gossip_interval: Duration::from_millis(200),
             is_primary_candidate: false,
+            zone: None,
         }
     }
 }

@@ -360,6 +360,7 @@ impl Config {
         limits.gossip_interval = self.gossip_interval;
         limits.home_requires = self.home_requires;
         limits.is_primary_candidate = self.resp.mode == RespMode::Primary;
+        limits.zone.clone_from(&self.zone);
         limits.voters = self.voter_ids().unwrap_or_default();
         limits
     }

@@ -159,7 +159,9 @@ async fn a_lock_is_refused_without_the_required_majority() {
     c.kill();
     until("the missing majority is reported", async || {
         match a.presence().set_nx("other", "a").await {
-            Err(Error::TryAgain(TryAgain::NoMajority { up: 1, known: 3 })) => return true,
+            Err(Error::TryAgain(TryAgain::NoMajority {
+                up: 1, known: 3, ..
+            })) => return true,
             Ok(true) | Err(_) => {}
             Ok(false) => panic!("nobody else can have it"),
         }

@@ -56,12 +56,24 @@ impl Configuration {
 
     /// Whether the selected voters are a majority of both the old and the new voters.
     pub(crate) fn is_quorum(&self, is_selected: impl Fn(VoterId, &NodeId) -> bool) -> bool {
-        [&self.voters, self.final_voters()]
-            .into_iter()
-            .all(|members| {
-                let selected = members.iter().filter(|(id, name)| is_selected(**id, name));
-                2 * selected.count() > members.len()
-            })
+        self.shares(is_selected).all(|(part, all)| 2 * part > all)
+    }
+
+    /// Whether they are at least half of both, and so overlap with every quorum.
+    pub(crate) fn is_half(&self, is_selected: impl Fn(VoterId, &NodeId) -> bool) -> bool {
+        self.shares(is_selected).all(|(part, all)| 2 * part >= all)
+    }
+
+    /// How many of the old voters are selected, out of how many, and then the same for the new ones.
+    fn shares(
+        &self,
+        is_selected: impl Fn(VoterId, &NodeId) -> bool,
+    ) -> impl Iterator<Item = (usize, usize)> {
+        let both = [&self.voters, self.final_voters()].into_iter();
+        both.map(move |members| {
+            let selected = members.iter().filter(|(id, name)| is_selected(**id, name));
+            (selected.count(), members.len())
+        })
     }
 
     pub(crate) fn is_valid(&self) -> bool {
@@ -69,7 +81,7 @@ impl Configuration {
     }
 }
 
-/// One run of Raft, which ends when most of its voters have lost their state. If two generations
+/// One run of Raft, which ends when its voters can form no quorum. If two generations
 /// meet, the greater one continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Generation {
@@ -98,6 +110,10 @@ impl Generation {
             proposed_at: Reverse(now),
             proposed_by,
         }
+    }
+
+    pub(crate) fn proposed_by(self) -> Origin {
+        self.proposed_by
     }
 
     /// The origin of the operations that the leader of a term writes.

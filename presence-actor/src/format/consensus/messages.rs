@@ -1,4 +1,6 @@
-//! The messages between nodes with `home_requires = "majority"`.
+//! The messages of consensus.
+
+use std::net::IpAddr;
 
 use headcount_cluster::Origin;
 use serde::{Deserialize, Serialize};
@@ -13,6 +15,7 @@ pub(crate) struct Status {
     pub(crate) role: Role,
     pub(crate) availability: Availability,
     pub(crate) has_disk: bool,
+    pub(crate) location: Location,
     /// A hash of its `voters` setting.
     pub(crate) voters_setting: u64,
     pub(crate) known: KnownVoters,
@@ -20,6 +23,16 @@ pub(crate) struct Status {
     pub(crate) promised: Generation,
     /// What it had applied when it left a generation, until the next leader has that too.
     pub(crate) handed_over: Vec<(Origin, u64)>,
+    /// The members that it knows to have exited. Empty while it has a leader.
+    pub(crate) exited: Vec<Origin>,
+}
+
+/// The failure domains of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Location {
+    /// A hash of its `zone` setting.
+    pub(crate) zone: u64,
+    pub(crate) machine: IpAddr,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,9 +44,13 @@ pub(crate) enum Role {
     /// pre-vote.
     Leaderless {
         last: Position,
+        /// The latest term that it has seen or voted in.
+        term: u64,
+        /// Whether this process was the leader of that term.
+        has_led: bool,
         /// Whether it is collecting promises for the generation `promised`.
         is_proposing: bool,
-        /// Whether an operator has told it to proceed without the absent nodes.
+        /// Whether it wants to proceed without the absent nodes.
         may_proceed: bool,
     },
 }

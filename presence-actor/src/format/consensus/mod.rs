@@ -8,4 +8,4 @@ mod messages;
 
 pub(crate) use self::configuration::{Configuration, Generation, KnownVoters, Members, VoterId};
 pub(crate) use self::log::{Chunk, Entry, LogRecord, Position, RoundEnd, Snapshot};
-pub(crate) use self::messages::{Append, Availability, RaftMessage, Role, Status};
+pub(crate) use self::messages::{Append, Availability, Location, RaftMessage, Role, Status};

@@ -10,8 +10,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use headcount_cluster::{NodeId, Origin};
+use headcount_cluster::Origin;
 
+use super::losses::Exit;
 use super::voters::is_live;
 use crate::format::consensus::{Availability, Status, VoterId};
 use crate::protocol::State;
@@ -27,17 +28,18 @@ pub(super) type Departures = BTreeMap<VoterId, Departure>;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Departure {
     began_at: Uptime,
-    /// Only then can it return with its vote.
+    origin: Origin,
     has_disk: bool,
 }
 
 impl State {
-    pub(super) fn record_availability(&mut self, status: &Status) {
+    pub(super) fn record_availability(&mut self, origin: Origin, status: &Status) {
         let departures = &mut self.consensus.departures;
         match status.availability {
             Availability::Leaving => {
                 departures.entry(status.id).or_insert(Departure {
                     began_at: self.replica.uptime.uptime(),
+                    origin,
                     has_disk: status.has_disk,
                 });
             }
@@ -53,7 +55,7 @@ impl State {
             consensus.routes.contains_key(id) || consensus.known.configuration.is_voter(*id)
         });
         if self.is_leaving() {
-            self.record_availability(&self.status());
+            self.record_availability(self.origin(), &self.status());
         }
     }
 
@@ -67,10 +69,14 @@ impl State {
         self.consensus.departures.contains_key(&id)
     }
 
-    /// Whether a voter may be restarting, and would then vote again.
-    pub(super) fn may_return(&self, id: VoterId) -> bool {
-        let departure = self.consensus.departures.get(&id);
-        departure.is_some_and(|it| it.has_disk && self.age_of(*it) < self.limits.grace)
+    /// The voters that have completed a leave.
+    pub(super) fn leaves(&self) -> impl Iterator<Item = (VoterId, Exit)> {
+        let voters = self.consensus.known.configuration.all_voters();
+        voters.filter_map(|(id, name)| {
+            let departure = self.consensus.departures.get(id)?;
+            let (name, has_disk) = (name.clone(), departure.has_disk);
+            (self.origins.is_gone(departure.origin)).then_some((*id, Exit { name, has_disk }))
+        })
     }
 
     /// Whether the leaving voters can wait longer for their replacements.
@@ -88,17 +94,9 @@ impl State {
         self.uptime.uptime().since(departure.began_at)
     }
 
-    /// Whether a voter has left gracefully, and the cluster does not need it back.
-    pub(super) fn is_dispensable(&self, name: &NodeId) -> bool {
-        let mut voters = self.consensus.known.configuration.all_voters();
-        self.limits.voters.is_empty()
-            && self.leader().is_some()
-            && voters.any(|(id, it)| it == name && self.is_departing(*id))
-    }
-
     /// Whether a leaving node has yet to hand over its leadership or its vote.
     pub fn is_needed_as_voter(&self) -> bool {
-        if !self.requires_majority() || self.is_tool() {
+        if self.is_standalone() || self.is_tool() {
             return false;
         }
         let (status, configuration) = (self.status(), &self.consensus.known.configuration);

@@ -12,8 +12,11 @@ use rand::RngExt as _;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::raft::Raft;
+use super::voter_choice::Candidate;
 use super::voters::{have_same_setting, is_live};
-use crate::format::consensus::{Availability, KnownVoters, Position, Role, Status, VoterId};
+use crate::format::consensus::{
+    Availability, KnownVoters, Location, Position, Role, Status, VoterId,
+};
 use crate::format::wire::Frame;
 use crate::protocol::atomic::Leader;
 use crate::protocol::peers::Handshake;
@@ -66,9 +69,10 @@ pub(super) struct Suitability {
     /// Whether the `voters` setting of all nodes names it.
     is_named: bool,
     is_reachable_by_all: bool,
+    /// Redis clients in primary mode are better served by a slow leader than by one that cannot.
+    is_in_primary_mode: bool,
     /// Whether it is not [slow](crate::protocol::monitoring::slow_nodes).
     is_prompt: bool,
-    is_in_primary_mode: bool,
 }
 
 impl Participant<'_> {
@@ -85,6 +89,15 @@ impl Participant<'_> {
         )
     }
 
+    pub(super) fn as_candidate(&self) -> Candidate {
+        Candidate {
+            id: self.status.id,
+            location: self.status.location,
+            has_disk: self.status.has_disk,
+            is_in_primary_mode: self.suitability.is_in_primary_mode,
+        }
+    }
+
     /// The end of its log, if it has no leader.
     pub(super) fn last(&self) -> Option<Position> {
         match self.status.role {
@@ -98,6 +111,14 @@ impl Status {
     /// Whether its votes and acknowledgements count in its generation.
     pub(super) fn can_vote(&self) -> bool {
         self.promised == self.known.generation && self.availability != Availability::Stalled
+    }
+
+    /// The latest term that it has reported.
+    pub(super) fn latest_term(&self) -> u64 {
+        match self.role {
+            Role::Leaderless { term, .. } => term,
+            Role::Leader | Role::Follower => self.known.term,
+        }
     }
 }
 
@@ -151,13 +172,16 @@ impl State {
 
     pub(super) fn status(&self) -> Status {
         let consensus = &self.consensus;
+        let term = consensus.raft.term().max(consensus.known.term);
         let role = match self.leader() {
             Some(_) if self.is_leader() => Role::Leader,
             Some(_) => Role::Follower,
             None => Role::Leaderless {
                 last: consensus.raft.last(),
+                term,
+                has_led: consensus.led == Some((consensus.known.generation, term)),
                 is_proposing: consensus.is_proposing,
-                may_proceed: self.readiness.is_quorum_waived() && !consensus.has_had_leader,
+                may_proceed: self.wants_to_proceed(),
             },
         };
         let availability = if consensus.storage.is_stalled(self.uptime.round()) {
@@ -175,10 +199,15 @@ impl State {
             role,
             availability,
             has_disk: consensus.storage.has_file(),
+            location: Location {
+                zone: xxh3_64(self.limits.zone.as_deref().unwrap_or_default().as_bytes()),
+                machine: consensus.machine,
+            },
             voters_setting: self.voters_setting(),
             known: consensus.known.clone(),
             promised: consensus.promised,
             handed_over: consensus.handed_over.clone(),
+            exited: self.exits_to_report(),
         }
     }
 
@@ -216,13 +245,11 @@ impl State {
     }
 
     pub(crate) fn handle_status(&mut self, from: Origin, status: Status) {
-        if !self.requires_majority() {
-            return;
-        }
         if status.known.is_later_than(&self.consensus.known) {
             self.adopt(status.known.clone());
         }
-        self.record_availability(&status);
+        self.record_availability(from, &status);
+        self.record_reported_exits(&status.exited);
         let setting = self.voters_setting();
         let Some(peer) = self.peers.get_mut(from) else {
             return;
@@ -249,9 +276,12 @@ impl State {
     /// Takes over a later leader's configuration.
     fn adopt(&mut self, known: KnownVoters) {
         if known.generation > self.consensus.known.generation {
-            if self.leader().is_some() {
+            if let Some(leader) = self.leader() {
                 self.consensus.handed_over = self.wire_vector();
-                self.events.push_back(StateEvent::GenerationsMet);
+                // A follower that was paused has only missed that its leader has broken a tie.
+                if leader != known.generation.proposed_by() {
+                    self.events.push_back(StateEvent::GenerationsMet);
+                }
             }
             self.consensus.promised = self.consensus.promised.max(known.generation);
             self.consensus.is_proposing = false;
@@ -344,6 +374,7 @@ impl State {
             if known.term < consensus.known.term {
                 self.resign();
             } else {
+                consensus.led = Some((known.generation, known.term));
                 consensus.known = known;
             }
         }

@@ -1,8 +1,7 @@
-//! Generations: how Raft starts, and how it recovers when most voters have lost their state.
+//! Generations: how Raft starts, and how it recovers when its voters can form no quorum.
 //!
 //! Raft itself can do neither. So a node proposes a new *generation* when the voters that still have
-//! their state are no quorum, although every voter's name has a process or was removed by an
-//! operator. No absent node can then hold results, or elect a leader.
+//! their state are no quorum, and [no other side can continue](super::succession).
 //!
 //! The same ends a [deadlock](State::is_deadlocked).
 //!
@@ -15,14 +14,14 @@
 //! Raft's proof does not cover this. It keeps every result that a participant knows of.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
-use headcount_cluster::{NodeId, Origin, WallMs};
+use headcount_cluster::{Origin, WallMs};
 
 use super::Consensus;
 use super::election::Participant;
 use super::raft::Raft;
-use super::voters::MAX_AUTOMATIC_VOTERS;
+use super::succession::{Succession, may_proceed};
+use super::voters::choose_among;
 use crate::format::atomic::Dot;
 use crate::format::consensus::{
     Availability, Configuration, Generation, KnownVoters, Members, Position, Role, Snapshot,
@@ -114,8 +113,6 @@ impl State {
     }
 
     fn may_start_generation(&self, participants: &[Participant<'_>]) -> bool {
-        let may_proceed = may_proceed(participants);
-        let is_present = |name: &&NodeId| participants.iter().any(|it| it.name == *name);
         let has_no_leader = |it: &Participant<'_>| {
             it.last().is_some() && it.status.known.generation == self.consensus.known.generation
         };
@@ -125,18 +122,7 @@ impl State {
                 .reachable(&self.replica)
                 .all(|it| it.is_tool() || it.link.has_status)
             && participants.iter().all(has_no_leader)
-            && self.required_names(may_proceed).iter().all(is_present)
-            && (may_proceed || !self.lacks_first_nodes(participants.len()))
-    }
-
-    /// The nodes without which no generation starts.
-    pub(super) fn required_names(&self, may_proceed: bool) -> BTreeSet<&NodeId> {
-        let members = self.configurations().flat_map(Configuration::all_voters);
-        let names = members.map(|(_, name)| name);
-        names
-            .filter(|name| !may_proceed && !self.consensus.forgotten.contains(*name))
-            .chain(&self.limits.voters)
-            .collect()
+            && (may_proceed(participants) || !self.lacks_first_nodes(participants.len()))
     }
 
     /// Whether a cluster that knows of no voters may have other nodes than the `present` ones.
@@ -149,9 +135,15 @@ impl State {
     }
 
     fn choose_proposer(&self, participants: &[Participant<'_>]) -> Option<Origin> {
-        let best = self.eligible(participants);
-        let best = best.max_by_key(|it| (it.last(), it.preference()))?;
-        best.suitability.is_available.then_some(best.origin)
+        match self.succession(participants) {
+            Succession::BestLog => {
+                let best = self.eligible(participants);
+                let best = best.max_by_key(|it| (it.last(), it.preference()))?;
+                best.suitability.is_available.then_some(best.origin)
+            }
+            Succession::LastLeader(leader) => Some(leader),
+            Succession::Awaits(_) => None,
+        }
     }
 
     /// The participants that may be voters of a new generation, and so its proposer.
@@ -170,17 +162,15 @@ impl State {
     }
 
     fn first_voters(&self, participants: &[Participant<'_>]) -> Members {
-        let mut chosen: Vec<&Participant<'_>> = participants.iter().collect();
-        if self.limits.voters.is_empty() {
-            chosen = self.eligible(participants).collect();
-            let is_me = |it: &Participant<'_>| it.origin == self.origin();
-            chosen.sort_by_key(|it| Reverse((is_me(it), it.status.has_disk, it.preference())));
-            chosen.truncate(MAX_AUTOMATIC_VOTERS);
-        } else {
-            chosen.retain(|it| self.limits.voters.contains(it.name));
+        if !self.limits.voters.is_empty() {
+            let named = participants.iter();
+            let named = named.filter(|it| self.limits.voters.contains(it.name));
+            return named.map(|it| (it.status.id, it.name.clone())).collect();
         }
-        let members = chosen.iter().map(|it| (it.status.id, it.name.clone()));
-        members.collect()
+        let (me, mut others): (Vec<_>, Vec<&Participant<'_>>) =
+            (self.eligible(participants)).partition(|it| it.origin == self.origin());
+        others.sort_by_key(|it| Reverse(it.preference()));
+        choose_among(&me, &others, Some(self.consensus.raft.id()))
     }
 
     fn promise(&mut self, generation: Generation, is_proposing: bool) {
@@ -193,7 +183,8 @@ impl State {
     fn start_generation(&mut self, voters: Members, now: WallMs) {
         // Any of its entries may have been committed.
         self.apply_log(u64::MAX, now);
-        if self.consensus.known.exists() && !self.has_logs_of_quorum() {
+        let status = self.status();
+        if self.consensus.known.exists() && !self.has_half_of_logs(&self.participants(&status)) {
             let voters = voters.values().cloned().collect();
             self.events.push_back(StateEvent::Recovered { voters });
             self.consensus.recoveries += 1;
@@ -217,17 +208,6 @@ impl State {
             index: FIRST_POSITION.index,
             configuration: snapshot.configuration,
         };
-    }
-
-    /// Whether most voters are present with their state, so that a new generation loses no result.
-    fn has_logs_of_quorum(&self) -> bool {
-        let status = self.status();
-        let participants = self.participants(&status);
-        let is_present = |id, name: &NodeId| {
-            self.consensus.retired.contains(name)
-                || participants.iter().any(|it| it.status.id == id)
-        };
-        self.configurations().all(|it| it.is_quorum(is_present))
     }
 
     /// Ends Raft on a node that starts with `any` and has [opened](Self::open_log) a log. The log
@@ -282,10 +262,4 @@ impl State {
         }
         self.fetch_missing();
     }
-}
-
-/// Whether an operator has told any of them to proceed without the absent nodes.
-pub(super) fn may_proceed(participants: &[Participant<'_>]) -> bool {
-    let mut roles = participants.iter().map(|it| it.status.role);
-    roles.any(|role| matches!(role, Role::Leaderless { may_proceed, .. } if may_proceed))
 }

@@ -1,4 +1,4 @@
-//! Consensus: with `home_requires = "majority"`, a Raft leader executes all atomic commands.
+//! Consensus: a Raft leader executes all atomic commands.
 //!
 //! Invariant: no replica shows, replicates or saves the writes of such a command before Raft has
 //! committed them. The leader executes commands in [rounds](round), captures their operations and
@@ -14,29 +14,35 @@
 //! - `replication`: sending, accepting and applying entries
 //! - `election`: the status that nodes exchange, and which voter leads
 //! - `round`: the execution of commands
-//! - `voters`: changes of the configuration; `generation`: the start of Raft, and its recovery
+//! - `voters`: changes of the configuration; `voter_choice`: which nodes should vote
+//! - `generation`: the start of Raft, and its recovery; `succession`: which side may recover
 //! - `recovery`: what leases and actors must know of a new generation
-//! - `departures`: graceful leaves of voters
+//! - `departures`: graceful leaves of voters; `losses`: voters that have exited or are silent
 //! - `quorum`: what is missing when there can be no leader
 
 mod departures;
 mod election;
 mod generation;
+mod losses;
 mod quorum;
 mod raft;
 mod recovery;
 mod replication;
 mod round;
 mod storage;
+mod succession;
 mod takeover;
+mod voter_choice;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
 
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 use self::departures::Departures;
 use self::election::Election;
+use self::losses::Losses;
 pub use self::quorum::{ForgetError, Remedy, Shortfall, Voters};
 use self::raft::Raft;
 use self::recovery::RecoveryHistory;
@@ -50,7 +56,7 @@ use crate::format::consensus::{Generation, KnownVoters, Status, VoterId};
 use crate::format::wire::WireVector;
 use crate::protocol::State;
 
-/// A node's state for Raft. It is unused with `any`.
+/// A node's state for Raft.
 #[derive(Debug)]
 pub(crate) struct Consensus {
     /// The log of the generation in `known`. It is empty unless this node is or was a member.
@@ -59,7 +65,7 @@ pub(crate) struct Consensus {
     /// This node votes in no earlier generation than this.
     promised: Generation,
     is_proposing: bool,
-    /// How many generations this process has started in place of an earlier one.
+    /// How many generations this process has started without half of the earlier voters.
     recoveries: u64,
     /// See [`Status::handed_over`].
     handed_over: WireVector,
@@ -69,6 +75,11 @@ pub(crate) struct Consensus {
     retired: BTreeSet<NodeId>,
     history: RecoveryHistory,
     departures: Departures,
+    losses: Losses,
+    /// The address of this node's machine.
+    pub(super) machine: IpAddr,
+    /// The last term in which this process was the leader.
+    led: Option<(Generation, u64)>,
     pub(super) has_had_leader: bool,
     /// The status that the peers were last sent.
     announced: Option<Status>,
@@ -97,6 +108,9 @@ impl Consensus {
             retired: BTreeSet::new(),
             history: RecoveryHistory::default(),
             departures: Departures::new(),
+            losses: Losses::default(),
+            machine: Ipv4Addr::LOCALHOST.into(),
+            led: None,
             has_had_leader: false,
             announced: None,
             routes: BTreeMap::new(),
@@ -160,6 +174,7 @@ impl State {
         self.update_departures();
         self.check_quorum();
         self.update_leader();
+        self.update_losses();
         if self.leader().is_none() {
             self.advance_generation(now);
             self.record_recovery(now);

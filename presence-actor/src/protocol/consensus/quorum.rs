@@ -7,7 +7,7 @@ use std::fmt;
 
 use headcount_cluster::{GoneReason, NodeId, Origin};
 
-use super::generation::may_proceed;
+use super::succession::{Succession, may_proceed};
 use crate::format::consensus::{Availability, Configuration, VoterId};
 use crate::format::wire::Frame;
 use crate::protocol::peers::Peer;
@@ -94,7 +94,7 @@ pub enum ForgetError {
 }
 
 impl State {
-    /// The leader and the voters. `None` unless a majority is required.
+    /// The leader and the voters. `None` outside a cluster.
     pub fn voters(&self) -> Option<Voters> {
         let known = &self.consensus.known;
         let members = || known.configuration.all_voters();
@@ -105,7 +105,7 @@ impl State {
         let is_behind = |name: &&NodeId| {
             self.is_up(name) && !members().any(|(id, it)| it == *name && self.is_voting(*id, it))
         };
-        self.requires_majority().then(|| Voters {
+        self.node.is_some().then(|| Voters {
             leader: self.leader().and_then(|leader| self.author(leader).node),
             behind: names.iter().filter(is_behind).cloned().collect(),
             term: known.term,
@@ -168,15 +168,17 @@ impl State {
         if self.configurations().all(is_quorum) && !self.is_deadlocked() {
             return None;
         }
-        let (status, absent) = (self.status(), self.absent_voters());
+        let status = self.status();
         let participants = self.participants(&status);
         let is_stalled = |it: &super::election::Participant<'_>| {
             it.status.availability == Availability::Stalled
                 && self.configurations().any(|all| all.is_voter(it.status.id))
         };
-        let is_awaited = |name: &&NodeId| !self.is_up(name);
-        let required = self.required_names(may_proceed(&participants));
-        if !required.iter().any(is_awaited) && !participants.iter().any(is_stalled) {
+        let absent: Vec<NodeId> = match self.succession(&participants) {
+            Succession::Awaits(nodes) => nodes.into_iter().filter(|it| !self.is_up(it)).collect(),
+            Succession::BestLog | Succession::LastLeader(_) => Vec::new(),
+        };
+        if absent.is_empty() && !participants.iter().any(is_stalled) {
             return None; // a new generation is about to start
         }
         let members = self.consensus.known.configuration.final_voters();
@@ -190,10 +192,17 @@ impl State {
         let reason = if !self.limits.voters.is_empty() {
             TryAgain::NoVoters { up, voters: known }
         } else if 2 * (up + behind.len()) > known {
-            let caught_up = up;
-            TryAgain::NotCaughtUp { caught_up, known }
+            TryAgain::NotCaughtUp {
+                caught_up: up,
+                known,
+                absent: names_of(&absent),
+            }
         } else {
-            TryAgain::NoMajority { up, known }
+            TryAgain::NoMajority {
+                up,
+                known,
+                absent: names_of(&absent),
+            }
         };
         Some(Shortfall {
             reason,
@@ -214,8 +223,11 @@ impl State {
             missing.extend(self.absent_persistent_nodes());
             absent.extend(missing);
             let known = self.limits.cluster_size.max(up + absent.len());
-            let caught_up = 0;
-            TryAgain::NotCaughtUp { caught_up, known }
+            TryAgain::NotCaughtUp {
+                caught_up: 0,
+                known,
+                absent: names_of(&absent),
+            }
         } else {
             return None;
         };
@@ -250,14 +262,10 @@ impl State {
     /// The voters that are expected, and whose names have no node that is Up.
     pub(crate) fn absent_voters(&self) -> Vec<NodeId> {
         let names = self.required_names(false).into_iter();
-        names
-            .filter(|name| !self.is_up(name) && !self.is_dispensable(name))
-            .cloned()
-            .collect()
+        names.filter(|name| !self.is_up(name)).cloned().collect()
     }
 
-    /// The voters that are no longer members, and count until `FORGET` removes them or a
-    /// spare replaces them.
+    /// The voters that are no longer members, and count until `FORGET` or a leader removes them.
     pub fn timed_out_nodes(&self) -> Vec<NodeId> {
         let mut absent = self.absent_voters();
         absent.retain(|name| {
@@ -310,4 +318,8 @@ impl State {
         self.wake_atomic();
         Ok(())
     }
+}
+
+fn names_of(nodes: &[NodeId]) -> Vec<String> {
+    nodes.iter().map(|it| it.whole().to_owned()).collect()
 }

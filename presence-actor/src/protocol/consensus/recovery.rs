@@ -6,7 +6,7 @@
 
 use headcount_cluster::{NodeId, WallMs};
 
-use super::generation::may_proceed;
+use super::succession::may_proceed;
 use crate::format::consensus::Generation;
 use crate::protocol::State;
 

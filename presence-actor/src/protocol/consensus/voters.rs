@@ -11,11 +11,9 @@ use std::cmp::Reverse;
 use headcount_cluster::NodeId;
 
 use super::election::Participant;
-use crate::format::consensus::{Configuration, Members, VoterId};
+use super::voter_choice::{self, MAX_AUTOMATIC_VOTERS};
+use crate::format::consensus::{Availability, Configuration, Members, VoterId};
 use crate::protocol::State;
-
-/// The number of voters without the `voters` setting, if the cluster has so many nodes.
-pub(super) const MAX_AUTOMATIC_VOTERS: usize = 5;
 
 impl State {
     /// Proposes the next step towards the wanted voters, once the last one is committed.
@@ -77,9 +75,15 @@ impl State {
         if self.limits.voters.is_empty() {
             let departing = wanted
                 .extract_if(.., |id, _| self.is_departing(*id))
-                .collect();
-            self.choose_voters(&mut wanted, participants, &spares);
-            self.keep_electable(&mut wanted, departing, participants);
+                .count();
+            self.choose_voters(&mut wanted, participants, spares);
+            // Failed voters must not turn a graceful leave into an outage.
+            while departing > 0
+                && !has_live_majority(&wanted, participants)
+                && let Some(id) = find_member(&wanted, |id, _| !is_live(participants, id))
+            {
+                wanted.remove(&id);
+            }
         } else if have_same_setting(participants) {
             self.apply_voters_setting(&mut wanted, &spares);
         }
@@ -100,59 +104,30 @@ impl State {
         }
     }
 
-    /// Without the setting, a voter that has failed remains one until a spare replaces it. Were it
-    /// merely removed, the cluster would silently come to depend on fewer nodes.
+    /// Without the setting, a voter that has failed is replaced at once if there is a spare. Otherwise
+    /// it has time to return, because it can then stand in for the next one that fails.
     fn choose_voters(
         &self,
         members: &mut Members,
         participants: &[Participant<'_>],
-        spares: &[&Participant<'_>],
+        mut spares: Vec<&Participant<'_>>,
     ) {
-        let status_of = |id| {
-            let mut statuses = participants.iter().map(|it| it.status);
-            statuses.find(|status| status.id == id)
-        };
-        members.retain(|_, name| !self.consensus.forgotten.contains(name));
-        let leader = self.leader().and_then(|leader| {
-            let mut all = participants.iter();
-            all.find(|it| it.origin == leader).map(|it| it.status.id)
-        });
-        for spare in spares {
-            let is_in_memory =
-                |id| Some(id) != leader && status_of(id).is_some_and(|it| !it.has_disk);
-            if let Some(id) =
-                find_member(members, |id, name| self.has_failed(participants, id, name))
-            {
-                replace(members, id, spare);
-            } else if members.len() < MAX_AUTOMATIC_VOTERS {
-                members.insert(spare.status.id, spare.name.clone());
-            } else if let Some(id) =
-                find_member(members, |id, _| spare.status.has_disk && is_in_memory(id))
-            {
-                replace(members, id, spare);
-            }
-        }
-    }
-
-    /// Adjusts the voters that remain when others leave gracefully.
-    fn keep_electable(
-        &self,
-        members: &mut Members,
-        departing: Members,
-        participants: &[Participant<'_>],
-    ) {
-        // Failed voters must not turn a graceful leave into an outage.
-        while !departing.is_empty()
-            && !has_live_majority(members, participants)
-            && let Some(id) = find_member(members, |id, _| !is_live(participants, id))
+        members.retain(|id, name| !self.is_lost(*id, name));
+        while let Some(id) =
+            find_member(members, |id, name| self.has_failed(participants, id, name))
+            && !spares.is_empty()
         {
-            members.remove(&id);
+            replace(members, id, spares.remove(0));
         }
-        // Two voters need each other anyway. A third that returns can take the place of either.
-        if members.len() == 2 {
-            members.extend(departing.into_iter().find(|(id, name)| {
-                self.may_return(*id) && !self.consensus.forgotten.contains(name)
-            }));
+        let live = |id: &VoterId| {
+            let mut all = participants.iter();
+            all.find(|it| it.status.id == *id && it.status.can_vote())
+        };
+        if let Some(voters) = members.keys().map(live).collect::<Option<Vec<_>>>() {
+            let leader = participants
+                .iter()
+                .find(|it| Some(it.origin) == self.leader());
+            *members = choose_among(&voters, &spares, leader.map(|it| it.status.id));
         }
     }
 
@@ -169,23 +144,44 @@ impl State {
 
     /// Whether this node should become a voter and is not one yet, or has no leader yet.
     pub(crate) fn is_pending_voter(&self) -> bool {
-        let Some(me) = self.node.as_ref().filter(|_| self.requires_majority()) else {
+        let Some(me) = &self.node else {
             return false;
         };
         let (configuration, id) = (
             &self.consensus.known.configuration,
             self.consensus.raft.id(),
         );
-        let is_wanted = if self.limits.voters.is_empty() {
+        let is_wanted = if !self.limits.voters.is_empty() {
+            self.limits.voters.contains(me)
+        } else if self.leader().is_none() {
             configuration.voters.len() < MAX_AUTOMATIC_VOTERS
                 || configuration.all_voters().any(|(_, name)| name == me)
         } else {
-            self.limits.voters.contains(me)
+            let mut status = self.status();
+            status.availability = Availability::Available;
+            let participants = self.participants(&status);
+            (self.wanted_voters(configuration.final_voters(), &participants, |_| true))
+                .contains_key(&id)
         };
         let is_voter = configuration.voters.contains_key(&id)
             && self.consensus.raft.configuration().is_voter(id);
         is_wanted && !(is_voter && self.leader().is_some())
     }
+}
+
+/// See [`voter_choice::choose`].
+pub(super) fn choose_among(
+    voters: &[&Participant<'_>],
+    spares: &[&Participant<'_>],
+    leader: Option<VoterId>,
+) -> Members {
+    let candidates =
+        |nodes: &[&Participant<'_>]| nodes.iter().map(|it| it.as_candidate()).collect();
+    let chosen = voter_choice::choose(candidates(voters), candidates(spares), leader);
+    let all = voters.iter().chain(spares);
+    all.filter(|it| chosen.iter().any(|voter| voter.id == it.status.id))
+        .map(|it| (it.status.id, it.name.clone()))
+        .collect()
 }
 
 pub(super) fn have_same_setting(participants: &[Participant<'_>]) -> bool {

@@ -29,7 +29,7 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             limit,
         } => log_memory(node, *memory, *used, *limit),
         StateEvent::Majority(Some(shortfall)) => log_shortfall(node, shortfall),
-        StateEvent::Majority(None) => info!(%node, "more than half of the voters are up again"),
+        StateEvent::Majority(None) => info!(%node, "enough voters are up again"),
         StateEvent::Leader { node: leader, term } => {
             info!(%node, %leader, term, "the leader is now {leader}");
         }
@@ -50,7 +50,8 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
         StateEvent::GenerationsMet => error!(
             %node,
             "two parts of the cluster each had a leader, and have now met. Their data is merged, but results of atomic \
-             commands may have been returned twice. Set `voters`, and use FORGET and PROCEED only for nodes that have stopped"
+             commands may have been returned twice. To prevent this, leave `home_requires` at its default, and use FORGET and \
+             PROCEED only for nodes that have stopped"
         ),
         StateEvent::LogIsStale => warn!(
             %node,
@@ -146,15 +147,15 @@ fn log_shortfall(node: &str, shortfall: &Shortfall) {
         ),
         TryAgain::NoVoters { voters, .. } => warn!(
             %node, voters,
-            "no majority: at most half of the {voters} voters are up and have caught up, and home_requires is majority. \
+            "no majority: at most half of the {voters} voters are up and have caught up. \
              Atomic commands, and in primary mode all commands, fail with TRYAGAIN. Not up: {absent}. Up, but \
              without their state or a working disk: {behind}. To replace a permanently lost voter, start a process under \
              its name"
         ),
         TryAgain::NoMajority { known, .. } => warn!(
             %node, known,
-            "no majority: at most half of the {known} nodes that vote are up as seen from this node, and home_requires is \
-             majority. Atomic commands, and in primary mode all commands, fail with TRYAGAIN until enough of \
+            "no majority: at most half of the {known} nodes that vote are up as seen from this node. \
+             Atomic commands, and in primary mode all commands, fail with TRYAGAIN until enough of \
              these nodes are back: {absent}. Use FORGET to remove a node whose process has stopped permanently, but never \
              one that may still be running behind a partition"
         ),
@@ -166,7 +167,7 @@ fn log_shortfall(node: &str, shortfall: &Shortfall) {
                 "the remaining nodes of cluster_size"
             };
             warn!(%node, "atomic commands fail with TRYAGAIN because an absent node may hold results that newly started \
-                nodes would return again (home_requires is majority). Not voting yet: {behind}. Start or reconnect \
+                nodes would return again. Not voting yet: {behind}. Start or reconnect \
                 {absent}. If they are permanently lost, FORGET each one that MEMBERS lists, and then use PROCEED if \
                 commands still fail");
         }

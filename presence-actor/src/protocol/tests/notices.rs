@@ -89,7 +89,11 @@ fn a_majority_is_reported_when_it_is_lost_and_regained() {
     world.work();
     world.nodes[0].handle_gossip(world.now);
     let lost = Shortfall {
-        reason: crate::TryAgain::NoMajority { up: 1, known: 3 },
+        reason: crate::TryAgain::NoMajority {
+            up: 1,
+            known: 3,
+            absent: Vec::new(),
+        },
         absent,
         behind: vec![],
         is_new: false,

@@ -17,6 +17,7 @@ mod restarts;
 mod saturated_links;
 mod slow_nodes;
 mod streams;
+mod succession;
 mod views;
 mod voters;
 
@@ -519,7 +520,8 @@ fn a_minority_rejects_calls_and_serves_again_after_the_partition_heals() {
         minority.outcome(),
         Some(Err(Error::TryAgain(TryAgain::NoMajority {
             up: 1,
-            known: 3
+            known: 3,
+            absent: vec!["n1".into(), "n2".into()]
         })))
     );
     let mut majority = world.call(1, pop("q"));

@@ -1,4 +1,4 @@
-//! `majority`: rounds, elections, dependencies and changes of the voters.
+//! Raft: rounds, elections, dependencies and changes of the voters.
 
 use headcount_cluster::GoneReason;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -8,7 +8,7 @@ use crate::format::dot::Owner;
 use crate::protocol::tests::world::drain;
 use crate::protocol::{Confirmation, RoundStart, State, StateEvent};
 
-fn limits() -> Limits {
+pub(super) fn limits() -> Limits {
     Limits {
         home_requires: HomeRequires::Majority,
         ..Limits::default()
@@ -16,7 +16,7 @@ fn limits() -> Limits {
 }
 
 /// Nodes that start in the order of their numbers, so that the first leads.
-fn cluster(count: usize) -> World {
+pub(super) fn cluster(count: usize) -> World {
     let mut world = World::new(0);
     for index in 0..count {
         world.add(member(index, 1 + index as u64), limits());
@@ -27,13 +27,13 @@ fn cluster(count: usize) -> World {
     world
 }
 
-fn voters(world: &World, node: usize) -> Vec<String> {
+pub(super) fn voters(world: &World, node: usize) -> Vec<String> {
     let names = world.nodes[node].voters().unwrap().names;
     names.iter().map(ToString::to_string).collect()
 }
 
 #[allow(clippy::unnecessary_wraps)] // it is compared with the outcome of a call
-fn number(sum: i64) -> Option<Result<AtomicReply>> {
+pub(super) fn number(sum: i64) -> Option<Result<AtomicReply>> {
     Some(Ok(AtomicReply::Number(sum)))
 }
 
@@ -83,7 +83,7 @@ fn reads_ask_only_the_fastest_follower_until_the_read_quorum_is_reset() {
     assert_eq!(fourth.try_recv(), Ok(()));
 }
 
-fn partition(world: &mut World, one: &[usize], other: &[usize]) {
+pub(super) fn partition(world: &mut World, one: &[usize], other: &[usize]) {
     for (a, b) in one.iter().flat_map(|a| other.iter().map(|b| (*a, *b))) {
         world.cut(a, b);
         world.set_status(a, b, false);
@@ -91,14 +91,14 @@ fn partition(world: &mut World, one: &[usize], other: &[usize]) {
     }
 }
 
-fn heal(world: &mut World) {
+pub(super) fn heal(world: &mut World) {
     for (a, b) in world.pairs() {
         world.introduce(a, b);
     }
     world.settle();
 }
 
-fn has_event(state: &mut State, is_wanted: impl Fn(&StateEvent) -> bool) -> bool {
+pub(super) fn has_event(state: &mut State, is_wanted: impl Fn(&StateEvent) -> bool) -> bool {
     std::iter::from_fn(|| state.poll_event()).any(|it| is_wanted(&it))
 }
 
@@ -486,7 +486,11 @@ fn a_command_that_both_sides_of_a_partition_execute_succeeds_once() {
         [lock("old"), lock("new")],
         [false, true].map(|it| Ok(AtomicReply::Flag(it))),
     );
-    let refusal = Error::TryAgain(TryAgain::NoMajority { up: 1, known: 3 });
+    let refusal = Error::TryAgain(TryAgain::NoMajority {
+        up: 1,
+        known: 3,
+        absent: vec!["n1".into(), "n2".into()],
+    });
     let pops = ([pop("jobs"), pop("jobs")], [Err(refusal), Ok(value("a"))]);
     for ([old, new], replies) in [locks, pops] {
         let mut world = cluster(3);

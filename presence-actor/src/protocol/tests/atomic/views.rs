@@ -294,7 +294,11 @@ fn a_joiner_counts_those_that_are_down() {
     assert!(world.nodes[joiner].ready().is_some());
     for node in [2, joiner] {
         let refused = world.call(node, pop("q")).outcome();
-        let expected = Err(Error::TryAgain(TryAgain::NoMajority { up: 1, known: 3 }));
+        let expected = Err(Error::TryAgain(TryAgain::NoMajority {
+            up: 1,
+            known: 3,
+            absent: vec!["n1".into(), "n2".into()],
+        }));
         assert_eq!(refused, Some(expected), "node {node}");
     }
 }
@@ -316,7 +320,8 @@ fn a_joiner_counts_those_that_it_never_met() {
         world.call(joiner, pop("q")).outcome(),
         Some(Err(Error::TryAgain(TryAgain::NoMajority {
             up: 1,
-            known: 3
+            known: 3,
+            absent: vec!["n1".into(), "n2".into()]
         })))
     );
 }
@@ -338,7 +343,11 @@ fn a_joiner_does_not_count_those_that_left() {
             .call(joiner, incr("q"))
             .outcome()
             .and_then(Result::err),
-        Some(Error::TryAgain(TryAgain::NoMajority { up: 2, known: 4 }))
+        Some(Error::TryAgain(TryAgain::NoMajority {
+            up: 2,
+            known: 4,
+            absent: vec!["n1".into(), "n2".into()]
+        }))
     );
     world.run_rounds_on(&[2, joiner], 5);
     assert_eq!(world.nodes[joiner].peers.timed_out_count(), 0);
@@ -359,7 +368,11 @@ fn a_call_that_was_never_executed_fails_when_the_majority_is_lost() {
         for dead in [1 - caller, 2] {
             world.set_status(caller, dead, false);
         }
-        let expected = Err(Error::TryAgain(TryAgain::NoMajority { up: 1, known: 3 }));
+        let expected = Err(Error::TryAgain(TryAgain::NoMajority {
+            up: 1,
+            known: 3,
+            absent: vec!["n1".into(), "n2".into()],
+        }));
         assert_eq!(call.outcome(), Some(expected), "caller {caller}");
         for back in [1 - caller, 2] {
             world.introduce(caller, back);

@@ -135,7 +135,7 @@ fn the_voters_change_once_all_nodes_have_the_new_setting() {
 
 #[test]
 fn a_forgotten_node_no_longer_counts_towards_the_majority() {
-    let mut world = with_majority(4);
+    let mut world = with_majority(5);
     world.settle_and_prune();
     assert_eq!(
         world.nodes[0].forget_node(&member(3, 1).node),
@@ -145,12 +145,12 @@ fn a_forgotten_node_no_longer_counts_towards_the_majority() {
         world.nodes[0].forget_node(&member(9, 1).node),
         Err(ForgetError::Unknown)
     );
-    for dead in [2, 3] {
+    for dead in [2, 3, 4] {
         world.mark_down(dead);
     }
     world.flush();
     assert!(world.nodes[0].lacks_majority());
-    for dead in [2, 3] {
+    for dead in [2, 3, 4] {
         assert!(
             world.nodes[1].lacks_majority(),
             "n{dead} may have a majority with others"

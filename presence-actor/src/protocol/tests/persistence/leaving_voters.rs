@@ -174,7 +174,7 @@ fn two_of_three_serve_when_one_restarts_while_another_crashes() {
             } else {
                 cluster.leave(restarted);
                 assert_ticket(&mut cluster, 2);
-                cluster.crash(crashed);
+                kill(&mut cluster, crashed);
             }
             start(&mut cluster, restarted);
             assert_ticket(&mut cluster, 3);
@@ -183,17 +183,37 @@ fn two_of_three_serve_when_one_restarts_while_another_crashes() {
 }
 
 #[test]
-fn a_third_voter_that_has_left_is_not_missing_and_is_removed_after_the_grace_period() {
+fn a_voter_that_has_left_is_removed_at_once_and_is_not_missing() {
     let mut cluster = cluster(3, 0);
-    for node in &mut cluster.nodes {
-        node.replica.limits.grace = std::time::Duration::from_secs(6);
-    }
     cluster.leave(0);
-    for (ticket, voters) in [(1, 3), (2, 2)] {
-        assert_ticket(&mut cluster, ticket);
-        assert_eq!(cluster.nodes[1].voters().unwrap().names.len(), voters);
-        assert_eq!(cluster.nodes[1].health(true, false).conditions, []);
+    assert_eq!(cluster.nodes[1].voters().unwrap().names.len(), 2);
+    assert_ticket(&mut cluster, 1);
+    assert_eq!(cluster.nodes[1].health(true, false).conditions, []);
+}
+
+/// Crashes a node, whose exit the others notice.
+fn kill(cluster: &mut PersistentCluster, node: usize) {
+    let origin = cluster.origin(node);
+    for state in &mut cluster.nodes {
+        state.handle_member_exited(origin);
     }
+    cluster.crash(node);
+}
+
+#[test]
+fn survivors_await_the_disks_of_killed_voters_only_if_they_are_fewer_than_half() {
+    let mut cluster = cluster(4, 0);
+    assert_ticket(&mut cluster, 1);
+    (0..2).for_each(|node| kill(&mut cluster, node));
+    assert_ticket(&mut cluster, 2);
+    start(&mut cluster, 0);
+    assert_ticket(&mut cluster, 3);
+    [0, 2].into_iter().for_each(|node| kill(&mut cluster, node));
+    next_ticket(&mut cluster, 3).unwrap_err();
+    let awaited = cluster.nodes[3].exited_voters_awaited_for_disks();
+    assert_eq!(awaited, [0, 2].map(|it| cluster.members[it].node.clone()));
+    start(&mut cluster, 2);
+    assert_ticket(&mut cluster, 4);
 }
 
 #[test]
@@ -257,28 +277,4 @@ fn the_named_remedies_end_every_outage_after_an_interrupted_shutdown() {
         next_ticket(&mut cluster, nodes - 1).unwrap();
     }
     assert!(followed > 0);
-}
-
-#[test]
-fn a_log_from_before_a_period_with_any_repeats_no_ticket() {
-    let switch_to = |cluster: &mut PersistentCluster, mode| {
-        cluster.crash_all();
-        for node in &mut cluster.nodes {
-            node.replica.limits.home_requires = mode;
-        }
-        (0..2).for_each(|node| start(cluster, node));
-    };
-    for voters in [0, 3] {
-        let mut cluster = cluster(3, voters);
-        // Only the logs have this one.
-        assert_ticket(&mut cluster, 1);
-        switch_to(&mut cluster, HomeRequires::Any);
-        start(&mut cluster, 2);
-        assert_ticket(&mut cluster, 2);
-        cluster.persist(2);
-        switch_to(&mut cluster, HomeRequires::Majority);
-        next_ticket(&mut cluster, 0).unwrap_err();
-        start(&mut cluster, 2);
-        assert_ticket(&mut cluster, 3);
-    }
 }
