@@ -7,6 +7,7 @@
  * - `CLOSED`: the node has left, or the handle has ended.
  * - `NOTSAVED`: `save` found too few persistent nodes, or a disk failed or timed out. The writes remain.
  * - `DATALOST`: the node has left, but it may have had the only copy of the data, and could not save it.
+ * - `NODEUP`, `VOTER` and `NOSUCHNODE`: `forget` has refused a name.
  * - `BADOPTION`: an option is invalid, or a roster's or a channel's argument.
  * - `NOSTART`: the node could not start.
  * - `BACKEND`: Redis is unreachable or has refused the call.
@@ -29,6 +30,9 @@ export type HeadcountError = Error & {
    */
   outcome?: "unconfirmed" | "unknown";
 };
+
+/** @internal Whether an atomic command has failed because no leader has answered it. It may have been executed. */
+export const needsLeader = ({ code, outcome }: HeadcountError): boolean => code === "TRYAGAIN" || outcome === "unknown";
 
 export function createError(code: string, message: string): HeadcountError {
   return Object.assign(new Error(message), { code });

@@ -10,7 +10,7 @@ const QUIET_TIME_MS = 10_000;
 const recent = new Map<string, { warnedAt: number; omitted: number }>();
 
 /** Like `warn`, but at most once in ten seconds for each of a fixed set of topics. The next warning counts the omitted ones. */
-export function warnRarely(topic: string, message: string): void {
+export function warnRarely(topic: string, message: string, cause?: unknown): void {
   const now = performance.now();
   const last = recent.get(topic);
   if (last && now - last.warnedAt < QUIET_TIME_MS) {
@@ -18,7 +18,7 @@ export function warnRarely(topic: string, message: string): void {
     return;
   }
   recent.set(topic, { warnedAt: now, omitted: 0 });
-  warn(last?.omitted ? `${message} (${String(last.omitted)} similar warnings were omitted)` : message);
+  warn(last?.omitted ? `${message} (${String(last.omitted)} similar warnings were omitted)` : message, cause);
 }
 
 export function warn(message: string, cause?: unknown): void {

@@ -1,8 +1,9 @@
 // Topics that keep their last messages.
 import { keyName, snapshot } from "../native/call-order.js";
 import type { Dispatcher } from "../native/dispatcher.js";
-import type { HeadcountError } from "../errors.js";
+import { type HeadcountError, needsLeader } from "../errors.js";
 import { type Data, type NativeValue, native } from "../native/index.js";
+import { tolerateOutage } from "../native/outages.js";
 import type { Ending, Presence } from "./presence.js";
 import { openStream, warnOfGap } from "../native/streams.js";
 
@@ -54,8 +55,15 @@ export class History<Value extends string | Buffer = string> {
     this.#options = options;
   }
 
-  /** Appends a message. Resolves with its id once a second node has it, if one is reachable. */
-  async publish(message: Data): Promise<string> {
+  /**
+   * Appends a message. Resolves with its id once most voters have it. Without a leader, it rejects with `TRYAGAIN` and
+   * emits a warning. That rejection does not end the process if you ignore the promise.
+   */
+  publish(message: Data): Promise<string> {
+    return tolerateOutage(this.#append(message), needsLeader);
+  }
+
+  async #append(message: Data): Promise<string> {
     const { maxLen, maxAge } = this.#options;
     return (await this.#presence.inOrder(this.#keys, "atomic", [message] as [Data], (handle, [message]) => {
       return this.#dispatcher.call((call) => native.historyPublish(handle, this.#topic, maxLen, maxAge, message, call));

@@ -9,6 +9,7 @@ import { type HeadcountError, createError } from "../errors.js";
 import type { MatchStatus, Matchmaking } from "./matchmaking.js";
 import type { Ending, Presence } from "../data/presence.js";
 import { clearTimeout, setTimeout } from "../timers.js";
+import { warnRarely } from "../warnings.js";
 
 /** A detached ticket leaves the queue ten seconds after its last renewal. */
 const RENEWAL_INTERVAL_MS = 2_000;
@@ -138,8 +139,8 @@ const isClosed = (error: unknown): boolean => (error as HeadcountError).code ===
 
 function report(player: string, error: unknown): void {
   if (!isClosed(error))
-    process.emitWarning(
+    warnRarely(
+      `ticket not kept: ${(error as HeadcountError).code}`,
       `could not keep the player ${JSON.stringify(player)} in the queue: ${(error as Error).message}`,
-      "HeadcountWarning",
     );
 }

@@ -2,7 +2,8 @@
 import { CallOrder } from "./call-order.js";
 import { type HeadcountError, createError } from "../errors.js";
 import { type NativeValue, copyIndex, native } from "./index.js";
-import { type ClusterFeature, tolerateOutage, unsupportedError } from "./redis-backend.js";
+import { tolerateOutage } from "./outages.js";
+import { type ClusterFeature, unsupportedError } from "./redis-backend.js";
 import { nextTick, queueMicrotask } from "../timers.js";
 
 /** Receives a stream's items. `end` is called once: with an error, or without one if the stream or its node ended. */
@@ -88,7 +89,7 @@ export class Dispatcher {
 
   /** Makes an outage of Redis no unhandled rejection of this call. */
   tolerateOutage<Result>(call: Promise<Result>): Promise<Result> {
-    return this.isOnRedis ? tolerateOutage(call) : call;
+    return this.isOnRedis ? tolerateOutage(call, ({ code }) => code === "BACKEND") : call;
   }
 
   /** Resolves when this process's copy of a topic on Redis has the node's earlier changes. */

@@ -1,6 +1,5 @@
 // What a node does differently if its backend is Redis.
 import { type HeadcountError, createError } from "../errors.js";
-import { warnRarely } from "../warnings.js";
 
 /** The features that need a cluster, each with what to use on Redis. */
 const ALTERNATIVES = {
@@ -9,9 +8,11 @@ const ALTERNATIVES = {
   "presence.topicsOf": "the player's metadata to store their room",
   "presence.watch": "a channel to announce changes",
   "node.actors": "`node.serve` and `node.ask`",
+  "node.forget": "nothing, because a lost server is removed when its lease expires",
   "node.leaderboard": "Redis' sorted sets",
   "node.lock": "`presence.setNx` with an expiry, if a lock that a failover can lose is acceptable",
   "node.matchmaking": "a roster's `tryTrack` to fill rooms",
+  "node.proceed": "nothing, because a server waits for no other",
   "node.rooms": "rosters and channels",
   "node.save": "Redis' own persistence",
   HeadcountPresence: "@colyseus/redis-presence and @colyseus/redis-driver",
@@ -25,19 +26,4 @@ export function unsupportedError(feature: ClusterFeature): HeadcountError {
     "UNSUPPORTED",
     `${feature} needs a cluster, but the node's backend is Redis; use ${ALTERNATIVES[feature]}, or remove \`backend\``,
   );
-}
-
-/**
- * For a call that is often not awaited, because it does not fail in a cluster. In an outage it still rejects, but as a
- * handled rejection, which does not end the process.
- */
-export function tolerateOutage<Result>(call: Promise<Result>): Promise<Result> {
-  const result = call.catch((error: unknown) => {
-    if ((error as Partial<HeadcountError> | undefined)?.code === "BACKEND") {
-      result.catch(() => undefined);
-      warnRarely("failed call to Redis", `a message or an update has failed: ${(error as Error).message}`);
-    }
-    throw error;
-  });
-  return result;
 }

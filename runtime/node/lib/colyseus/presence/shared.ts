@@ -1,13 +1,13 @@
 // State shared by the presences of all rooms: the node, the subscriptions, and the reporting of failed calls.
 import { EventEmitter } from "node:events";
 
-import type { HeadcountError } from "../../errors.js";
+import { type HeadcountError, needsLeader } from "../../errors.js";
 import type { Node, NodeSource } from "../../node.js";
 import type { Data, Presence } from "../../data/presence.js";
 import { resolveReloadedNode } from "./hot-reload.js";
 import { RequestCounter } from "./request-counter.js";
 import { Topics } from "./topics.js";
-import { warn } from "../warnings.js";
+import { warn, warnRarely } from "../warnings.js";
 
 /** The hash in which each Colyseus process records its load, under its process id. */
 export const PROCESSES_KEY = "roomcount";
@@ -137,7 +137,11 @@ export class SharedState {
   warnOnFailure<Result>([method, ...args]: Call, promise: Promise<Result>): Promise<Result> {
     promise.catch((error: unknown) => {
       const isAfterShutdown = this.#isShutDown && (error as HeadcountError).code === "CLOSED";
-      if (!isAfterShutdown) warn(`presence.${method}(${args.map(formatKey).join(", ")}) failed`, error);
+      if (isAfterShutdown) return;
+      const message = `presence.${method}(${args.map(formatKey).join(", ")}) failed`;
+      // Without a leader, every atomic command of every room fails.
+      if (needsLeader(error as HeadcountError)) warnRarely(`presence.${method} without a leader`, message, error);
+      else warn(message, error);
     });
     return promise;
   }
