@@ -12,6 +12,7 @@ import { promisify } from "node:util";
 import { NODE_OPTIONS } from "../harness/nodes.mjs";
 import { freePorts } from "../harness/ports.mjs";
 import { HUNG_MS, TIMEOUT, exited, start, stopAll, until } from "../harness/processes.mjs";
+import { ONE_VOTER, startVoter, waitForLeader } from "../harness/voter.mjs";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 
@@ -63,7 +64,7 @@ for (const [version, schema] of [
 
   describe(`Colyseus ${version}`, TIMEOUT, () => {
     const servers = [];
-    let project, a, b;
+    let project, script, a, b;
     const client = ({ port }) => new Client(`ws://127.0.0.1:${port}`);
     const listing = async (server, { roomId }) => (await server.ask("rooms", { roomId }))[0];
     /** Waits until both processes list a room with this many clients. */
@@ -73,7 +74,7 @@ for (const [version, schema] of [
 
     before(async () => {
       project = makeProject({ core: version, schema, "ws-transport": version });
-      const script = pathToFileURL(path.join(project, "colyseus/legacy-server.mjs"));
+      script = pathToFileURL(path.join(project, "colyseus/legacy-server.mjs"));
       for (const port of await freePorts(2))
         servers.push(await start(script, { ...NODE_OPTIONS, port, seeds: servers.map(({ address }) => address) }));
       [a, b] = servers;
@@ -153,10 +154,30 @@ for (const [version, schema] of [
 
       b.child.kill("SIGKILL");
       await until(() => !offers.has(roomId));
+      await waitForLeader(() => a.ask("presence", "incr", "count"));
       assert.notEqual((await client(a).joinOrCreate("game", { map: "moon" })).roomId, roomId);
       await until(async () => (await a.ask("presence", "scard", "colyseus:nodes")) === 1);
       a.child.kill("SIGKILL");
       await exited(a.child);
+    });
+
+    test("without a leader, players join existing rooms and create none", async (t) => {
+      const voter = await startVoter(t);
+      const [port] = await freePorts(1);
+      const server = await start(script, { ...NODE_OPTIONS, ...ONE_VOTER, port, seeds: [voter.me().address] });
+      t.after(() => server.child.kill("SIGKILL"));
+      const count = () => server.ask("presence", "incr", "count");
+      const join = async (map) => (await client(server).joinOrCreate("game", { map })).roomId;
+      await waitForLeader(count);
+      const desert = await join("desert");
+      await voter.leave();
+      await waitForLeader(count, false);
+      assert.equal(await join("desert"), desert);
+      for (const map of ["sea", "sea"]) await assert.rejects(join(map), /no room can be created now/);
+      assert.equal((await server.ask("rooms", {})).length, 1);
+      await startVoter(t, [server.address]);
+      await waitForLeader(count);
+      assert.notEqual(await join("sea"), desert);
     });
 
     test("a process warns if it exits before its node has left", async () => {

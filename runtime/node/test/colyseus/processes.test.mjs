@@ -7,6 +7,7 @@ import { after, test } from "node:test";
 
 import { NODE_OPTIONS } from "../harness/nodes.mjs";
 import { COLYSEUS_CORES, TIMEOUT, exited, stopAll, start, until } from "../harness/processes.mjs";
+import { ONE_VOTER, startVoter, waitForLeader } from "../harness/voter.mjs";
 
 after(stopAll);
 
@@ -50,7 +51,7 @@ for (const version of COLYSEUS_CORES) {
       const dead = all.find((server) => server.processId === processId);
       const survivors = all.filter((server) => server !== dead);
       dead.child.kill("SIGKILL");
-      // Its counters fail over to the other nodes.
+      for (const server of survivors) await waitForLeader(() => server.ask("count"));
       for (const map of ["river", "city", "moon"]) {
         const created = await join(survivors, map);
         const listed = async () => (await survivors[0].ask("rooms", { map })).map(({ roomId }) => roomId);
@@ -69,6 +70,35 @@ for (const version of COLYSEUS_CORES) {
       last.child.kill("SIGKILL");
     },
   );
+
+  test(`${version}: without a leader, players join existing rooms and create none`, TIMEOUT, async (t) => {
+    const voter = await startVoter(t);
+    const options = { ...NODE_OPTIONS, ...ONE_VOTER, version, seeds: [voter.me().address], env: SLOW_REPLIES };
+    const all = await Promise.all(["a", "b"].map((name) => start("colyseus/server.mjs", { ...options, name })));
+    t.after(() => all.forEach(({ child }) => child.kill("SIGKILL")));
+    const askAll = (...command) => Promise.all(all.map((one) => one.ask(...command)));
+    for (const one of all) await until(async () => (await one.ask("processes")).length, 2);
+    for (const one of all) await waitForLeader(() => one.ask("count"));
+    const desert = await all[0].ask("joinOrCreate", "desert");
+    await voter.leave();
+    for (const one of all) await waitForLeader(() => one.ask("count"), false);
+
+    assert.deepEqual(await join(all, "desert"), [desert, desert]);
+    // Only Colyseus 0.18 claims the ids of rooms.
+    const requests = version === "@colyseus/core" ? ["joinOrCreate", "create"] : ["joinOrCreate"];
+    for (const one of [...all, ...all])
+      for (const request of requests) await assert.rejects(one.ask(request, "sea"), /no room can be created now/);
+    await until(async () => (await askAll("runningRooms")).sort(), [0, 1]);
+    await askAll("countUnawaited");
+    for (const warnings of await askAll("warnings")) {
+      assert.match(warnings.join(), /joinOrCreate creates no room: TRYAGAIN/);
+      assert.ok(warnings.length < 50, `${warnings.length} warnings`);
+    }
+
+    await startVoter(t, [all[0].address]);
+    for (const one of all) await waitForLeader(() => one.ask("count"));
+    assert.equal(new Set(await join(all, "sea")).size, 1);
+  });
 
   test(`${version}: a stalled process lists its rooms again`, TIMEOUT, async (t) => {
     const a = await server("a", []);

@@ -9,12 +9,22 @@ import { HUNG_MS } from "../harness/processes.mjs";
 const { version, env, ...options } = JSON.parse(process.argv[2]);
 Object.assign(process.env, env);
 const { Room, matchMaker } = await import(version);
+const warnings = [];
+process.on("warning", ({ message }) => warnings.push(message));
 const presence = new HeadcountPresence(options);
 const node = await presence.node;
+
+let running = 0;
 
 class Game extends Room {
   maxClients = 16;
   autoDispose = false; // no client ever connects
+  onCreate() {
+    running++;
+  }
+  onDispose() {
+    running--;
+  }
   players() {
     return `${this.roomId} is at ${node.me().name}`;
   }
@@ -26,6 +36,12 @@ await matchMaker.accept();
 
 const commands = {
   joinOrCreate: async (map) => (await matchMaker.joinOrCreate("game", { map })).roomId,
+  create: async (map) => (await matchMaker.create("game", { map })).roomId,
+  count: () => presence.incr("count"),
+  /** Makes calls whose results nobody awaits. */
+  countUnawaited: () => Array.from({ length: 50 }, () => presence.incr("count")).length,
+  warnings: () => warnings,
+  runningRooms: () => running,
   rooms: async (conditions) =>
     (await matchMaker.query(conditions)).map(({ roomId, processId, metadata }) => ({ roomId, processId, metadata })),
   call: (roomId, method) => matchMaker.remoteRoomCall(roomId, method, []),

@@ -9,16 +9,11 @@ import { type IndexEntry, ListingIndex } from "./listing-index.js";
 import { type Listing, type ListingUpdate, ROOMS_KEY, applyUpdate, parseListing, serializeListing } from "./listing.js";
 import { LobbyNotifier } from "./lobby.js";
 import { type Conditions, type SortOptions, type SortableQuery, comparator, matcher } from "./query.js";
+import { FailoverRetry, isRetryable } from "../presence/retry.js";
 import type { SharedState } from "../presence/shared.js";
 import { isColyseus15, isLegacyColyseus, warnUnlessLegacy } from "../version.js";
-import { warn } from "../warnings.js";
+import { warn, warnRarely } from "../warnings.js";
 import { clearInterval, clearTimeout, nextTurn, setInterval, setTimeout, sleep } from "../../timers.js";
-
-/**
- * Timeout for the home node's reply to a claim. Failover after a crash takes seconds, but players waiting for the room
- * give up after half a second and create a second one.
- */
-const CLAIM_TIMEOUT_MS = 300; // ms
 
 /** How long to poll for the listing of a room that another process has claimed. */
 const LISTING_POLL = { attempts: 50, intervalMs: 20 }; // ms
@@ -74,9 +69,10 @@ interface Handles {
  *   Those of a paused process are listed again within a second after it resumes.
  * - A matchmaking request uses an index in memory, instead of parsing all listings.
  * - Concurrent `joinOrCreate` calls create one room, so that friends who join together meet. They are counted with an
- *   atomic counter. If its home node stalls, `joinOrCreate` waits about 3 s (`detectionTime`) before it creates a room,
- *   also on healthy processes, and the count is retried for up to ten seconds. Joining an existing room needs no
- *   counter.
+ *   atomic counter. If the leader stalls, `joinOrCreate` waits about 3 s (`detectionTime`) for the next one before it
+ *   creates a room.
+ * - Without a leader, players still join and rejoin the rooms on their side of a partition, but a `joinOrCreate` that
+ *   needs a new room fails. Since Colyseus 0.18, so does `create`, because the leader decides who gets a room's id.
  *
  * ## Colyseus 0.15 and 0.16
  *
@@ -91,6 +87,11 @@ export class HeadcountDriver {
   readonly #rooms = new Map<string, Listing>();
   /** Rooms that an update must not list, because another process may own them or they were removed. */
   readonly #unlisted = new WeakSet<Listing>();
+  /** By room id, why its claim has just failed. */
+  readonly #failedClaims = new Map<string, { error: unknown }>();
+  /** By room id, the replications that `insert` has not awaited. */
+  readonly #replications = new Map<string, Promise<void>>();
+  readonly #claimRetry = new FailoverRetry();
   #handles?: Promise<Handles>;
   #checkTimer: NodeJS.Timeout | undefined;
   #nextBatch: Promise<void> | undefined;
@@ -102,6 +103,7 @@ export class HeadcountDriver {
     if (!("node" in Object(presence)))
       throw createError("BADOPTION", "HeadcountDriver takes a HeadcountPresence; pass the node or its options to that");
     this.#provider = presence;
+    if (presence.shared) presence.shared.requestCounter.canFailRequests = true;
   }
 
   /** @internal */
@@ -118,6 +120,7 @@ export class HeadcountDriver {
         topics.rooms = {
           listingOf: (roomId) => index.peek(roomId),
           isSuperseded: (roomId) => this.durableRooms?.isSuperseded(roomId) === true,
+          replicationOf: (roomId) => this.#replications.get(roomId),
         };
       }
       return { index, presence };
@@ -167,7 +170,13 @@ export class HeadcountDriver {
 
   findOne<Room>(conditions: Conditions, sortOptions?: SortOptions): SortableQuery<Room> {
     const found = isColyseus15 ? this.#waitForBatch().then(() => this.#find(conditions)) : this.#find(conditions);
-    const first = found.then((entries) => this.#choose(entries, conditions, sortOptions ?? {}) as Promise<Room>);
+    const failure = this.#failureOf(conditions);
+    const first = found.then(async (entries) => {
+      const room = await this.#choose(entries, conditions, sortOptions ?? {});
+      // Colyseus sends the message to the client, and would use a `code` as the HTTP status.
+      if (!room && failure) throw new Error("no room can be created now; try again later", { cause: failure.error });
+      return room as Room;
+    });
     const query: SortableQuery<Room> = Object.assign(first, {
       sort(options: SortOptions) {
         sortOptions = options;
@@ -175,6 +184,12 @@ export class HeadcountDriver {
       },
     });
     return query;
+  }
+
+  /** The failure of the step before this lookup. Colyseus cannot handle it there, so the lookup reports it. */
+  #failureOf({ roomId, name }: Conditions): { error: unknown } | undefined {
+    if (roomId !== undefined) return this.#failedClaims.get(roomId);
+    return name === undefined ? undefined : this.#provider.shared?.requestCounter.failureOf(name);
   }
 
   /**
@@ -212,7 +227,10 @@ export class HeadcountDriver {
     return new Map(rooms.filter((found): found is [string, Listing] => found[1] !== undefined));
   }
 
-  /** Records a room unless its id is taken. If several processes insert the same id at once, one gets `true`. */
+  /**
+   * Records a room unless its id is taken. If several processes insert the same id at once, one gets `true`. Without a
+   * leader, none does.
+   */
   async insert(room: Listing): Promise<boolean> {
     if (room.durable && this.durableRooms) return this.durableRooms.record(room);
     const { roomId } = room;
@@ -223,31 +241,34 @@ export class HeadcountDriver {
     // The room may have been removed in the meantime.
     const isRemoved = this.#rooms.get(roomId) !== room;
     if (isTaken && !isRemoved) this.#rooms.delete(roomId);
-    if (!isTaken && !isRemoved) await this.#addListing(room);
+    if (!isTaken && !isRemoved) {
+      await this.#addListing(room);
+      // Colyseus subscribes to the room's requests next, which waits for this too. Both then take one round trip.
+      const replication = this.replicate().finally(() => this.#replications.delete(roomId));
+      if (this.#provider.shared) this.#replications.set(roomId, replication);
+      else await replication;
+    }
     return !isTaken;
   }
 
-  /** Claims a room id. Resolves with `false` only if the home node reports in time that another process has it. */
+  /** Resolves with whether the leader has given this process the id. If `insert` rejected, the room would keep running. */
   async #claim(roomId: string): Promise<boolean> {
     const node = await this.#provider.node;
-    let isLate = false;
-    const claimed = claim(node, roomId).then(
-      (isFirst) => {
-        if (!isFirst && isLate)
-          warn(`two processes created the room ${roomId}, because the home node of its claim replied too late`);
-        return isFirst;
-      },
-      () => true,
-    );
-    const timedOut = sleep(CLAIM_TIMEOUT_MS, undefined, { ref: false }).then(() => (isLate = true));
-    if (await Promise.race([claimed, timedOut])) return true;
+    try {
+      if (await this.#claimRetry.run(() => claim(node, roomId), isRetryable)) return true;
+    } catch (error) {
+      warnRarely("failed claim", "could not claim the id of a new room, so the room is not created", error);
+      // Colyseus discards the room, and looks its id up in this turn of the event loop.
+      this.#failedClaims.set(roomId, { error });
+      void nextTurn().then(() => this.#failedClaims.delete(roomId));
+      return false;
+    }
     // Colyseus immediately looks up the other process's room, so wait until it is listed here.
     for (let attempt = 0; attempt < LISTING_POLL.attempts && !(await this.has(roomId)); attempt++)
       await sleep(LISTING_POLL.intervalMs);
     return false;
   }
 
-  /** Lists a room, and waits for the other processes to see it. */
   async #addListing(room: Listing): Promise<void> {
     const { roomId } = room;
     this.#unlisted.delete(room);
@@ -259,7 +280,6 @@ export class HeadcountDriver {
       if (this.#rooms.get(roomId) === room) this.#rooms.delete(roomId);
       throw error;
     }
-    await this.replicate();
   }
 
   /** @internal Waits until the prompt processes have a new listing, so that none creates a second room. */
@@ -321,6 +341,7 @@ export class HeadcountDriver {
     if (create && room.durable && this.durableRooms) return this.durableRooms.record(room);
     if (create) {
       await this.#addListing(room);
+      await this.replicate();
       return true;
     }
     try {

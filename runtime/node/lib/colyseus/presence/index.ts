@@ -41,8 +41,10 @@ const ADDRESSES_KEY = "colyseus:nodes";
  * Messages are JSON, as with `RedisPresence`, and counters are atomic. Colyseus and rooms ignore many of the returned
  * promises, so a failure emits a warning and never becomes an unhandled rejection.
  *
- * Counters such as `incr` run on the key's home node. During a failover they can fail with `TRYAGAIN`, which leaves the
- * counter unchanged.
+ * Counters such as `incr`, and pops, run on the leader. Without one they fail with `TRYAGAIN`, which leaves the counter
+ * unchanged. All other calls, and messages, continue on every side of a partition. A `joinOrCreate` that needs a new
+ * room then fails. With another driver than `HeadcountDriver`, it waits for a leader instead, and is dropped after a
+ * minute.
  *
  * ## Smaller differences from `RedisPresence`
  *

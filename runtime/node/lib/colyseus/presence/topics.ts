@@ -57,6 +57,8 @@ export interface RoomDirectory {
   listingOf(roomId: string): RoomLocation | undefined;
   /** Whether this process has an instance of a durable room that may have been replaced. */
   isSuperseded(roomId: string): boolean;
+  /** Resolves once the other processes have the listing of a new room. It never rejects. */
+  replicationOf(roomId: string): Promise<void> | undefined;
 }
 
 /** As with `RedisPresence`, a function becomes an empty message, of which subscribers warn. */
@@ -102,6 +104,8 @@ export class Topics {
       this.remove(topic, callback);
       throw error;
     }
+    const roomId = isIpc ? roomIdOf(topic) : undefined;
+    if (roomId !== undefined) await this.rooms?.replicationOf(roomId);
   }
 
   /**

@@ -2,12 +2,12 @@
 import assert from "node:assert/strict";
 import { after, beforeEach, test } from "node:test";
 
-import { initializeRoomCache } from "@colyseus/core";
+import { initializeRoomCache, subscribeIPC } from "@colyseus/core";
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
-import timers from "../../../dist/timers.js";
 import { startNode, waitForReplication, waitUntilAlone } from "../../harness/nodes.mjs";
-import { HUNG_MS, pause, until } from "../../harness/processes.mjs";
+import { pause, until } from "../../harness/processes.mjs";
+import { waitForLeader } from "../../harness/voter.mjs";
 import { nextWarning } from "../../harness/warnings.mjs";
 import { server } from "../../socketio/harness/cluster.mjs";
 
@@ -37,14 +37,8 @@ test("a room cannot be inserted again while it is listed", async () => {
   assert.equal(await other.insert(listing({ processId: "two" })), true);
 });
 
-test("only one of two concurrent inserts of a room succeeds", async (t) => {
-  // By design, both succeed if their claims time out, so extend that timer. It is the only unreferenced one here.
-  const { sleep } = timers;
-  const extended = t.mock.method(timers, "sleep", (delay, value, options) =>
-    sleep(options?.ref === false ? HUNG_MS : delay, value, options),
-  );
+test("only one of two concurrent inserts of a room succeeds", async () => {
   const outcomes = await Promise.all([driver, other].map((driver, n) => driver.insert(listing({ processId: `${n}` }))));
-  assert.ok(extended.mock.callCount() > 0, "the driver uses the extended timer");
   assert.deepEqual([...outcomes].sort(), [false, true]);
   assert.equal((await driver.findOne({ roomId: "room" })).processId, `${outcomes.indexOf(true)}`);
   await other.remove("room");
@@ -195,27 +189,31 @@ async function peer(t) {
 
 test("a room id can be used again as soon as its process has crashed", async (t) => {
   const { peerNode, peerDriver } = await peer(t);
-  // Several ids, so that each node is the home node of some claim.
-  const roomIds = ["a", "b", "c", "d", "e", "f"];
-  for (const roomId of roomIds) assert.equal(await peerDriver.insert(listing({ roomId, processId: "two" })), true);
-  for (const roomId of roomIds) {
-    await until(() => node.presence.exists(`headcount:colyseus:claim:${roomId}`));
-    await node.presence.expire(`headcount:colyseus:claim:${roomId}`, 600);
-  }
+  assert.equal(await peerDriver.insert(listing({ processId: "two" })), true);
+  await until(() => node.presence.expire("headcount:colyseus:claim:room", 600));
   await peerDriver.shutdown();
   peerNode.kill();
   await waitUntilAlone(node);
   await until(async () => (await driver.query({})).length === 0);
-  for (const roomId of roomIds) {
-    // Otherwise the claim would time out, which also counts as success.
-    await until(() =>
-      node.presence.setNx(`headcount:colyseus:claim:${roomId}`, "").then(
-        () => true,
-        () => false,
-      ),
-    );
-    assert.equal(await driver.insert(listing({ roomId })), true, roomId);
-  }
+  await waitForLeader(() => node.presence.atomic().incr("count"));
+  assert.equal(await driver.insert(listing()), true);
+});
+
+test("the subscription of a new room waits until its listing is replicated, and its insert does not", async (t) => {
+  const presence = new HeadcountPresence(node);
+  const writer = new HeadcountDriver(presence);
+  t.after(() => writer.shutdown());
+  let confirm;
+  t.mock.method(writer, "replicate", () => new Promise((resolve) => (confirm = resolve)));
+  assert.equal(await writer.insert(listing()), true);
+  const subscribed = [];
+  const [listed, unrelated] = ["$room", "$other"].map((topic) =>
+    subscribeIPC(presence, topic, () => {}).then(() => subscribed.push(topic)),
+  );
+  await unrelated;
+  assert.deepEqual(subscribed, ["$other"]);
+  confirm();
+  await listed;
 });
 
 test("a durable room stays listed when its process crashes or is cleaned up", async (t) => {

@@ -19,7 +19,7 @@ import { KEYS, programFor } from "./comparison-program.mjs";
 const IS_LONG = Boolean(process.env.HEADCOUNT_LONG);
 const SEEDS = process.env.HEADCOUNT_SEED ? [Number(process.env.HEADCOUNT_SEED)] : [...Array(IS_LONG ? 4 : 1).keys()];
 const BURST = IS_LONG ? 20_000 : 4_000;
-/** The long pause exceeds the default detection time, so the links break and the home nodes change. */
+/** The long pause exceeds the default detection time, so the links break and the leader may change. */
 const [PAUSE_MS, OPTIONS] = IS_LONG ? [8_000, { ...NODE_OPTIONS, detectionTime: undefined }] : [200, NODE_OPTIONS];
 
 /** Each process exists twice, once with each presence. */
