@@ -7,7 +7,7 @@ import { Dispatcher, nextCallId } from "./native/dispatcher.js";
 import { type HeadcountError, createError } from "./errors.js";
 import type { ValueOptions } from "./data/json-values.js";
 import { Leaderboard, type LeaderboardOptions } from "./game/leaderboard.js";
-import { toJsonOrWarn } from "./native/json-arguments.js";
+import { checkString, toJsonOrWarn } from "./native/json-arguments.js";
 import { native, modulePath } from "./native/index.js";
 import { readOptions, toPlain } from "./option-values.js";
 import { type NodeOptions, checkRedisOptions, environment, selectsRedis, toOptionError, toToml } from "./options.js";
@@ -203,6 +203,28 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Returns this node's own member record. */
   me(): Member {
     return this.members()[0] as Member;
+  }
+
+  /**
+   * Removes a node that will not return, as `FORGET` does. It no longer counts when a majority is calculated, and no node
+   * waits for its data file. All linked nodes are notified. If it is in fact running behind a partition, both sides may
+   * then grant the same locks and seats.
+   *
+   * Throws `NODEUP` if the node is up, `VOTER` if the option `voters` names it, and `NOSUCHNODE` if no node with this name
+   * is down or has timed out. Nothing has changed then.
+   */
+  forget(name: string): void {
+    this.#dispatcher.requireCluster("node.forget");
+    native.forget(this.#id, checkString("the name of a node", name));
+  }
+
+  /**
+   * Makes a node that is waiting for its seeds or for the rest of its cluster continue without the missing nodes and
+   * their data, as `PROCEED` does. Returns whether it was waiting.
+   */
+  proceed(): boolean {
+    this.#dispatcher.requireCluster("node.proceed");
+    return native.proceed(this.#id);
   }
 
   /** The TCP address on which this node serves Redis clients, as `ip:port`, if it does. */

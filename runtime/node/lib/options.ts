@@ -68,7 +68,16 @@ export interface NodeOptions {
   grace?: Time;
   /** How long a Redis client's ephemeral entries outlast its connection or its node. Default 5 s. */
   clientGrace?: Time;
+  /**
+   * What a side of a partition does without a leader. With `"majority"`, the default, its atomic commands, locks and new
+   * seats fail with `TRYAGAIN`, so nothing is granted twice. With `"any"`, it elects its own leader after 30 s, and both
+   * sides may then grant the same thing. All nodes need the same value.
+   */
   homeRequires?: "any" | "majority";
+  /**
+   * The names of the nodes that elect the leader. By default, the cluster chooses up to five and replaces those that
+   * fail. It cannot be combined with `homeRequires: "any"`.
+   */
   voters?: string[];
   /**
    * A URL such as `"redis://127.0.0.1:6379"` keeps the data in Redis or Valkey, and of these options only `name`,
@@ -144,6 +153,7 @@ export interface NodeOptions {
     maxBlockedPops?: number;
     maxOpenRequests?: number;
     maxHandledRequests?: number;
+    /** How long a call waits for the leader, or for this node to be ready. */
     homeWait?: Time;
     maxClockSkew?: Time;
     subscribeWait?: Time;

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use headcount::backend::redis::RedisNode;
 use headcount::config::{ConfigError, Interface, Layers};
-use headcount::node::SaveError;
+use headcount::node::{ForgetError, SaveError};
 use headcount::{AnyNode, Config, Error, Node, RedisCallKind};
 use napi_derive::napi;
 use serde_json::json;
@@ -239,6 +239,25 @@ pub fn ready(node_index: u32, call: CallId) -> Result<(), CodedError> {
         queue.complete(call, source.map(ReturnValue::Text));
     });
     Ok(())
+}
+
+/// Removes a node that will not return.
+#[napi]
+pub fn forget(node_index: u32, name: String) -> Result<(), CodedError> {
+    with_cluster(node_index, |node| node.forget(&name))?.map_err(|error| {
+        let code = match error {
+            ForgetError::Up => "NODEUP",
+            ForgetError::Voter => "VOTER",
+            ForgetError::Unknown => "NOSUCHNODE",
+        };
+        CodedError::new(code.to_owned(), format!("cannot forget {name}: {error}"))
+    })
+}
+
+/// Makes a waiting node continue without the missing ones. Returns whether it was waiting.
+#[napi]
+pub fn proceed(node_index: u32) -> Result<bool, CodedError> {
+    with_cluster(node_index, Node::proceed)
 }
 
 /// Completes `call` once `nodes` nodes have persisted everything that this node holds now.

@@ -302,8 +302,8 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   /**
-   * Returns a handle whose increments are atomic: they run on the key's home node, one at a time, so each caller in the
-   * cluster sees the result of all earlier ones.
+   * Returns a handle whose increments are atomic: they run on the leader, one at a time, so each caller in the cluster
+   * sees the result of all earlier ones. Without a leader, they reject with `TRYAGAIN`.
    */
   atomic(): Presence<Value> {
     return (this.#atomic ??= this.#derive<Value>(native.derive(this.#handle, "atomic"), "atomic"));

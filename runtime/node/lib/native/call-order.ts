@@ -1,9 +1,9 @@
 // The order of one node's calls on each key.
 //
 // Most commands take effect before the native call returns, so they are in order by themselves. An atomic command takes
-// effect later, on the key's home node. It holds its key until then, and later calls on that key wait in a queue.
+// effect later, on the leader. It holds its key until then, and later calls on that key wait in a queue.
 //
-// A message waits for nothing, or one paused home node would stop every publish. So that it overtakes few writes, a call
+// A message waits for nothing, or a paused leader would stop every publish. So that it overtakes few writes, a call
 // on one field of a hash passes the running increments of other fields, which cannot change its result.
 import { isUint8Array } from "node:util/types";
 
@@ -12,7 +12,7 @@ import type { Data } from "./index.js";
 import { clearTimeout, setTimeout } from "../timers.js";
 
 /**
- * How a call takes effect. Calls of one kind do not wait for each other: a home node executes a caller's atomic
+ * How a call takes effect. Calls of one kind do not wait for each other: the leader executes a caller's atomic
  * commands in order, and serves its blocking pops in order.
  */
 export type CallKind = "local" | "atomic" | "blockingPop";

@@ -64,6 +64,8 @@ export interface Native {
   patienceFor(node: number, peer: string): number | null;
   respAddress(node: number): string | null;
   stats(node: number): string;
+  forget(node: number, name: string): void;
+  proceed(node: number): boolean;
   save(node: number, nodes: number, milliseconds: number, call: number): void;
   leave(node: number, call: number): void;
   leaveBlocking(node: number): void;

@@ -19,36 +19,22 @@ const range = (count) => [...Array(count).keys()];
 /** Stays up while its peer is paused. */
 const PATIENT = { ...NODE_OPTIONS, detectionTime: "20s" };
 
-const node = await startNode(PATIENT);
+// The peer starts first and leads, so atomic calls wait while it is paused. Otherwise one may still complete at once:
+// the reply can arrive before the native call returns.
+const peer = await start("harness/peer.mjs", PATIENT);
+const node = await startNode({ ...PATIENT, seeds: [peer.address] });
 const { presence } = node;
-const peer = await start("harness/peer.mjs", { ...PATIENT, seeds: [node.me().address] });
 after(() => {
   stopAll();
   node.kill();
 });
 
-/**
- * Returns a new key whose home is another node. Unless that is paused, a call may still complete at once: the reply can
- * arrive before the native call returns.
- */
-async function remoteKey(caller = node) {
-  const countWrites = () => caller.stats().presence.local_ops;
-  let key;
-  await until(async () => {
-    key = `key:${Math.random()}`;
-    const before = countWrites();
-    await caller.presence.atomic().incr(key);
-    const isRemote = countWrites() === before;
-    await caller.presence.del(key);
-    return isRemote;
-  });
-  return key;
-}
+const newKey = () => `key:${Math.random()}`;
 
 /** Starts a pop that holds its key, which only a later turn of the event loop can release. Returns both. */
 function startPendingPop(from) {
   for (const deadline = performance.now() + HUNG_MS; performance.now() < deadline;) {
-    const key = `key:${Math.random()}`;
+    const key = newKey();
     const pop = from.lpop(key);
     if (!from.isFree(key)) return [key, pop];
   }
@@ -82,7 +68,7 @@ for (const [name, calls] of Object.entries(PROGRAMS))
 
 test("an expiry does not overtake an increment, also in Colyseus", TIMEOUT, async () => {
   for (const caller of [presence.atomic(), new HeadcountPresence(node)]) {
-    const key = await remoteKey();
+    const key = newKey();
     const results = await Promise.all([
       caller.incr(key),
       caller.expire(key, 1000),
@@ -150,7 +136,7 @@ test("a reply reaches a subscription that was made just before the request", TIM
 });
 
 test("a watch sees the changes of later calls, and none of earlier ones", TIMEOUT, async () => {
-  const key = await remoteKey();
+  const key = newKey();
   const [values, ofPrefix] = [[], []];
   await Promise.all([
     presence.getset(key, "before"),
@@ -191,7 +177,7 @@ test("a history's subscription follows the calls before it", TIMEOUT, async () =
 });
 
 test("a session ends after its waiting calls, and its handle stays closed", TIMEOUT, async () => {
-  const key = await remoteKey();
+  const key = newKey();
   const session = presence.session();
   const calls = [presence.lpop(key), session.sadd(key, "ann")];
   session.end();
@@ -209,7 +195,7 @@ test("a session ends after its waiting calls, and its handle stays closed", TIME
 
 test("a waiting call keeps the bytes that it was given", TIMEOUT, async () => {
   for (const caller of [presence.atomic(), new HeadcountPresence(node)]) {
-    const key = await remoteKey();
+    const key = newKey();
     const [name, value] = [Buffer.from(key), Buffer.from("given")];
     const calls = [caller.incr(key), caller.set(name, value), caller.get(key)];
     for (const bytes of [name, value]) bytes.fill(0);
@@ -218,7 +204,7 @@ test("a waiting call keeps the bytes that it was given", TIMEOUT, async () => {
 });
 
 test("a blocking pop takes an element before later calls do", TIMEOUT, async () => {
-  const key = await remoteKey();
+  const key = newKey();
   const results = await Promise.all([
     presence.rpush(key, "a", "b", "c"),
     presence.blpop(key, 0),
@@ -230,7 +216,7 @@ test("a blocking pop takes an element before later calls do", TIMEOUT, async () 
 });
 
 test("a blocked pop delays nothing, also if an earlier one has emptied the list", TIMEOUT, async () => {
-  const key = await remoteKey();
+  const key = newKey();
   const pops = [presence.rpush(key, "a"), presence.brpop(key, 0), presence.brpop(key, 0)];
   assert.equal(await presence.llen(key), 0);
   await whilePaused(async () => {
@@ -241,7 +227,7 @@ test("a blocked pop delays nothing, also if an earlier one has emptied the list"
 });
 
 test("a stalled key delays no other key and no topic, and its atomic calls are pipelined", TIMEOUT, async (t) => {
-  const key = await remoteKey();
+  const key = newKey();
   const sent = t.mock.method(fastPaths, "countKey");
   let sums, read;
   await whilePaused(async () => {
@@ -271,7 +257,7 @@ test("a message does not overtake a write that follows the increment of another 
     [presence, (key) => atomic.hincrby(key, "rounds", 1)],
     [atomic, (key) => atomic.hincrbyBigInt(key, "rounds", 1n)],
   ]) {
-    const key = await remoteKey();
+    const key = newKey();
     let read, rounds;
     // It reads past the order of calls, as a subscriber on another node does.
     await presence.subscribe(key, () => (read = [fastPaths.hget(presence.handle, key, "winner")]));
@@ -291,7 +277,7 @@ test("a message does not overtake a write that follows the increment of another 
 });
 
 test("a hash keeps its expiry if its last field is deleted after the increment of another", TIMEOUT, async () => {
-  const key = await remoteKey();
+  const key = newKey();
   await presence.hset(key, "winner", "ann");
   await presence.expire(key, 1000);
   await Promise.all([presence.atomic().hincrby(key, "rounds", 1), presence.hdel(key, "winner")]);
@@ -308,8 +294,7 @@ test("a write does not hold its key while it waits for acknowledgements", TIMEOU
 });
 
 test("a burst of atomic calls waits instead of exceeding the node's limit", TIMEOUT, async () => {
-  const keys = [];
-  while (keys.length < 11) keys.push(await remoteKey());
+  const keys = range(11).map(newKey);
   let sums;
   await whilePaused(() => (sums = keys.map((key) => range(1_010).map(() => presence.atomic().incr(key)))));
   for (const ofKey of sums)
@@ -336,7 +321,7 @@ test("save and leave follow the waiting calls, and a kill rejects them", TIMEOUT
   t.after(() => fs.rmSync(dataDir, { recursive: true }));
   const leaving = await startNode({ ...PATIENT, name: "leaving", dataDir }, [node]);
   t.after(() => leaving.kill());
-  const key = await remoteKey(leaving);
+  const key = newKey();
   const rateLimit = (caller) => range(3).flatMap(() => [caller.atomic().incr(key), caller.expire(key, 1000)]);
 
   const calls = rateLimit(leaving.presence);
@@ -355,9 +340,9 @@ test("save and leave follow the waiting calls, and a kill rejects them", TIMEOUT
   await Promise.all(rejected.map((call) => assert.rejects(call, { code: "CLOSED" })));
 });
 
-test("pipelined atomic calls keep their order while home nodes change", TIMEOUT, async (t) => {
-  const caller = await startNode();
-  const others = [await startNode({}, [caller])];
+test("pipelined atomic calls keep their order while the leader changes", TIMEOUT, async (t) => {
+  const others = [await startNode()];
+  const caller = await startNode({}, others);
   t.after(() => [caller, ...others].forEach((each) => each.kill()));
   let isChanging = true;
   const calling = (async () => {

@@ -1,6 +1,6 @@
 // The `outcome` property of errors, which marks failed commands that have or may have taken effect.
 //
-// It runs alone, because a command must be sent before its `homeWait` or a one-second lease ends.
+// It runs alone, because a command must be sent before its `homeWait` ends.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
@@ -87,10 +87,10 @@ test("the Colyseus driver keeps a room whose listing is unconfirmed", async (con
   await driver.shutdown();
 });
 
-test("the outcome of an atomic command is unknown if its home node crashes", async (context) => {
-  // Without a majority, the remaining node cannot take over and execute the commands again.
-  const { node, child } = await startPausablePair(context, { homeRequires: "majority", limits: { homeWait: "2s" } });
-  // About half of the keys have their home on the peer.
+test("the outcome of an atomic command is unknown if the leader crashes", async (context) => {
+  // The remaining node does not vote, so it cannot take over and execute the commands again.
+  const options = { voters: ["peer"], limits: { homeWait: "2s" } };
+  const { node, child } = await startPausablePair(context, options);
   const increment = () => Array.from({ length: 64 }, (_, index) => node.presence.atomic().incr(`count:${index}`));
   // Commands time out until the nodes have elected a leader.
   await until(async () => (await Promise.allSettled(increment())).every(({ status }) => status === "fulfilled"));

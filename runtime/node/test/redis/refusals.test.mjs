@@ -40,6 +40,8 @@ describe("a node on Redis", { skip }, () => {
       () => node.tryLock("lock"),
       () => node.rooms("/"),
       () => node.save(),
+      () => node.forget("b"),
+      () => node.proceed(),
     ];
     for (const call of calls)
       await assert.rejects(async () => call(), { code: "UNSUPPORTED", message: /; use / }, String(call));

@@ -15,6 +15,9 @@ import { Server } from "socket.io";
 
 const node = await Node.start();
 node.on("member", ({ name }) => name.length);
+if (!node.proceed()) node.forget("game-2");
+// @ts-expect-error -- a member instead of its name
+node.forget(node.me());
 
 const lobby = node.roster<{ level: number }>("lobby");
 const me = await lobby.track("alice", { level: 7 }, { signal: new AbortController().signal });
