@@ -3,6 +3,9 @@
 //! The handler holds a lease in an expiring key, because Redis has no `Lock`. A task of the node renews
 //! it, so a handler may take its time with an event, but it resigns if none is acknowledged for long.
 //!
+//! A handler that is cut off keeps its lease for seconds, and the next one would repeat its events. In a
+//! cluster, an event therefore waits for a renewal that began after the event was due.
+//!
 //! The handler keeps no copy of the roster. It reads the players that a watch names, and reads each again
 //! before it acts.
 
@@ -32,6 +35,9 @@ use crate::roster::services::RosterServices;
 const LEASE_SECONDS: i64 = 10;
 const LEASE: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs());
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The shortest time between two renewals. The events that become due meanwhile share the next.
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How often the other streams look for a handler, and the handler checks that its view is current.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -70,6 +76,7 @@ pub(super) struct Handler {
     may_have_lease: AtomicBool,
     last_ticket: AtomicU64,
     has_changed: Notify,
+    needs_renewal: Notify,
     /// No event is delivered once this is cancelled.
     stopping: CancellationToken,
     ended: CancellationToken,
@@ -78,7 +85,8 @@ pub(super) struct Handler {
 /// The time for which a stream is the handler.
 struct Term {
     ledger: Ledger,
-    lease_ends_at: Instant,
+    /// When the last successful acquisition or renewal began.
+    renewed_at: Instant,
     /// `None` while it is being loaded.
     roster: Option<MarkedRoster>,
 }
@@ -117,6 +125,7 @@ impl Handler {
             may_have_lease: AtomicBool::default(),
             last_ticket: AtomicU64::default(),
             has_changed: Notify::new(),
+            needs_renewal: Notify::new(),
             stopping: services.leaving.child_token(),
             ended: services.stopped.child_token(),
         });
@@ -151,13 +160,18 @@ impl Handler {
 
     fn take(&self) -> Option<Delivery> {
         let (mut term, now) = (self.term.lock(), Instant::now());
-        let term = term.as_mut().filter(|it| now < it.lease_ends_at)?;
+        let term = term.as_mut().filter(|it| now < it.renewed_at + LEASE)?;
         let is_current = term.ledger.current_at() + 2 * CHECK_INTERVAL > now;
         if !is_current || self.stopping.is_cancelled() || !self.presence.can_judge_absence() {
             return None;
         }
         let (roster, ledger) = (term.roster.as_ref()?, &mut term.ledger);
         while let Some(key) = ledger.first_due(now) {
+            // On Redis, `catch_up` has asked the server.
+            if self.presence.cluster().is_some() && !ledger.was_first_due_at(term.renewed_at) {
+                self.needs_renewal.notify_one();
+                break;
+            }
             self.observe(roster, ledger, key.clone()).ok()?;
             let ticket = self.last_ticket.fetch_add(1, Ordering::Relaxed);
             if let Some(delivery) = ledger.take(&key, ticket, now) {
@@ -193,7 +207,7 @@ impl Handler {
     async fn run(&self) {
         let mut waiting = Waiting::default();
         loop {
-            let lease_ends_at = Instant::now() + LEASE;
+            let renewed_at = Instant::now();
             let acquired = self.try_acquire(&mut waiting).await;
             self.warn_of_lasting_failure(acquired.as_ref().err(), &mut waiting);
             match acquired {
@@ -206,7 +220,7 @@ impl Handler {
             }
             *self.term.lock() = Some(Term {
                 ledger: Ledger::new(self.after, Instant::now()),
-                lease_ends_at,
+                renewed_at,
                 roster: None,
             });
             let end = tokio::select! {
@@ -272,7 +286,7 @@ impl Handler {
         }
     }
 
-    /// A failover of the lease's home node makes single attempts fail.
+    /// A change of the leader makes single attempts fail.
     fn warn_of_lasting_failure(&self, error: Option<&Error>, waiting: &mut Waiting) {
         const REPEAT_AFTER: Duration = Duration::from_mins(10);
         let Some(error) = error else {
@@ -302,18 +316,23 @@ impl Handler {
 
     async fn keep_lease(&self) -> TermEnd {
         loop {
-            sleep(RENEWAL_INTERVAL).await;
+            let renew_at = Instant::now() + RENEWAL_INTERVAL;
+            sleep(MIN_RENEWAL_INTERVAL).await;
+            _ = timeout_at(renew_at, self.needs_renewal.notified()).await;
             if self.with_ledger(Ledger::is_stalled) == Some(true) {
                 return TermEnd::Stalled;
             }
             let asked_at = Instant::now();
-            let is_held = |term: &Term| asked_at < term.lease_ends_at;
+            let is_held = |term: &Term| asked_at < term.renewed_at + LEASE;
             if !self.presence.can_judge_absence() || !self.term.lock().as_ref().is_some_and(is_held)
             {
                 return TermEnd::Lost;
             }
             match (self.renew().await, self.term.lock().as_mut()) {
-                (Ok(true), Some(term)) => term.lease_ends_at = asked_at + LEASE,
+                (Ok(true), Some(term)) => {
+                    term.renewed_at = asked_at;
+                    self.has_changed.notify_one();
+                }
                 (Err(Error::Closed), _) => return TermEnd::Failed(Error::Closed),
                 (Err(_), Some(_)) => {}
                 (Ok(false), _) | (_, None) => return TermEnd::Lost,
@@ -382,7 +401,7 @@ impl Handler {
         let asked_at = Instant::now();
         match self.current_roster().await {
             Err(Error::Closed) => return Err(Error::Closed),
-            Ok(_) if self.presence.can_judge_absence() && !self.presence.is_catching_up() => {}
+            Ok(_) if self.is_view_current() => {}
             // If Redis stays unreachable, the lease ends this term.
             Ok(_) | Err(_) => return Ok(false),
         }
@@ -397,6 +416,13 @@ impl Handler {
             Ok(())
         };
         self.with_ledger(repair).transpose().map(|_| true)
+    }
+
+    /// Half of the nodes are not outnumbered, but only the half with the leader may judge the other.
+    fn is_view_current(&self) -> bool {
+        let lacks_leader = (self.presence.cluster())
+            .is_some_and(|it| it.shared().read(|state, _| state.lacks_majority()));
+        !lacks_leader && self.presence.can_judge_absence() && !self.presence.is_catching_up()
     }
 
     fn observe(&self, roster: &MarkedRoster, ledger: &mut Ledger, key: Bytes) -> Result<()> {

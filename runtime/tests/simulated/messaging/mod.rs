@@ -7,3 +7,4 @@ mod seat_cost;
 mod seats;
 mod topics;
 mod waiting_calls;
+mod without_leader;

@@ -249,6 +249,11 @@ impl Ledger {
             .then(|| key.clone())
     }
 
+    /// Whether that event was already due at a time.
+    pub(super) fn was_first_due_at(&self, time: Instant) -> bool {
+        self.due.first().is_some_and(|(due_at, _)| *due_at <= time)
+    }
+
     /// Takes that event, if it is still due. `ticket` must be new.
     pub(super) fn take(&mut self, key: &Bytes, ticket: u64, now: Instant) -> Option<Delivery> {
         let first = self.due.first();
