@@ -85,8 +85,8 @@ fn nodes_that_start_together_become_ready_in_any_case_and_agree() {
     }
 }
 
-/// The only seed has no other node in its seed list. It once became ready with no data, as the home
-/// node of every key, until the others found it.
+/// The only seed has no other node in its seed list. If it became ready before the others
+/// found it, it would grant their locks again.
 #[test]
 fn a_restarted_sole_seed_is_found_by_survivors_before_it_is_ready() {
     for seed in seeds(0..2) {

@@ -71,6 +71,11 @@ fn with_successor(seed: u64, scenario: impl FnOnce(&mut World) + Send) {
             presence.sadd("banned", "mallory").await.unwrap()
         });
         assert_eq!(world.leave("b").data, DataOutcome::Safe);
+        // Gossip from `a` would find it sooner, so it starts when a round has just missed it.
+        let datagrams = |world: &World| world.node("a").stats().cluster.datagrams_out;
+        let before = datagrams(world);
+        world.until("a gossips", secs(5), |world| datagrams(world) > before);
+        world.run_for(LATENCY * 3 / 2);
         world.boot("b");
         scenario(world);
     });

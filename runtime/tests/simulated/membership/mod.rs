@@ -1,5 +1,6 @@
 //! Nodes that join, leave or crash.
 
+mod at_rest;
 mod crashes;
 mod joining;
 mod leaving;

@@ -151,7 +151,10 @@ fn every_call_waits_and_then_sees_the_clusters_data_and_the_calls_before_it() {
 fn every_call_fails_after_home_wait_says_why_and_has_no_effect() {
     let simulation = simulation(0).configure(|config| config.cluster_size = 3);
     with_job(simulation, |world| {
-        let _kept = populate(world);
+        world.on("a", async |it| {
+            it.set("token", "valid").await.unwrap();
+            it.incrby("id", 41).await.unwrap();
+        });
         let (calls, began_at) = (all_calls(world), world.now());
         let results = world.on("job", async |_| {
             join_all(calls.into_iter().map(|it| it.1)).await

@@ -60,9 +60,10 @@ fn the_first_of_concurrent_atomic_calls_sets_a_rate_limiter_s_expiry() {
     Simulation::of(["a", "b"]).run(|world| {
         world.start_all();
         world.settle();
-        // Each node is the home of some of these keys.
-        for key in (0..10).map(|it| format!("attempts:{it}")) {
-            let (sums, ttl) = world.on("a", async move |presence| {
+        // One of them is the leader.
+        for node in ["a", "b"] {
+            let key = format!("attempts:{node}");
+            let (sums, ttl) = world.on(node, async move |presence| {
                 let atomic = presence.atomic();
                 let count = |seconds| atomic.incrby_expire_nx(&key, 1, seconds);
                 let sums = futures::join!(count(10), count(1_000));

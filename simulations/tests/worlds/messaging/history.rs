@@ -16,6 +16,9 @@ use crate::inspect::secs;
 const NODES: [&str; 3] = ["n0", "n1", "n2"];
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(100);
 
+/// With `any`, a side without a leader elects its own after 30 s.
+const UNTIL_BOTH_SIDES_LEAD: Duration = Duration::from_secs(38);
+
 /// What the clients of all servers have seen. It outlives crashes.
 #[derive(Default)]
 struct Clients {
@@ -148,7 +151,7 @@ fn partition_each_node(world: &mut World) {
 
 #[test]
 #[ignore = "slow"]
-fn with_majority_no_id_is_used_twice_across_partitions_and_wrong_clocks() {
+fn no_id_is_used_twice_across_partitions_and_wrong_clocks() {
     for seed in seeds(0..3) {
         let (clients, stored) = run(seed, HomeRequires::Majority, |world| {
             world.set_clock(NODES[seed as usize % 3], 20_000);
@@ -159,9 +162,14 @@ fn with_majority_no_id_is_used_twice_across_partitions_and_wrong_clocks() {
 }
 
 #[test]
-fn with_any_both_sides_of_a_partition_keep_their_messages_and_subscribers_get_a_gap() {
+fn with_any_both_sides_of_a_long_partition_keep_their_messages_and_subscribers_get_a_gap() {
     for seed in seeds(0..1) {
-        let (clients, _) = run(seed, HomeRequires::Any, partition_each_node);
+        let (clients, _) = run(seed, HomeRequires::Any, |world| {
+            world.partition(&["n0"], &["n1", "n2"]);
+            world.run_for(UNTIL_BOTH_SIDES_LEAD);
+            world.heal();
+            world.run_for(secs(4));
+        });
         for node in NODES {
             assert!(clients.received[node].is_sorted_by_key(|it| it.id));
             assert!(clients.gaps.contains_key(node), "{node}");
@@ -171,7 +179,7 @@ fn with_any_both_sides_of_a_partition_keep_their_messages_and_subscribers_get_a_
 
 #[test]
 fn a_message_survives_the_crash_of_its_publisher_right_after_the_reply() {
-    // One of the publishers is the home node.
+    // One of the publishers is the leader.
     for node in NODES {
         Simulation::new(1).run(|world| {
             world.start_all();
@@ -231,7 +239,7 @@ fn resume(world: &mut World, node: &str, after: MessageId) -> Vec<Bytes> {
 }
 
 #[test]
-fn no_subscriber_gets_a_message_that_only_its_home_node_has() {
+fn no_subscriber_gets_a_message_that_only_the_leader_has() {
     Simulation::new(1).run(|world| {
         world.start_all();
         world.settle();
@@ -251,15 +259,16 @@ fn no_subscriber_gets_a_message_that_only_its_home_node_has() {
 }
 
 #[test]
-fn resuming_past_the_other_side_of_a_partition_is_a_gap_once() {
+fn with_any_resuming_past_the_other_side_of_a_partition_is_a_gap_once() {
     Simulation::new(1)
+        .configure(|config| config.home_requires = HomeRequires::Any)
         .tick(Duration::from_millis(5))
         .run(|world| {
             world.start_all();
             world.settle();
             let before = publish_on(world, "n0", "before");
             world.partition(&["n0"], &["n1", "n2"]);
-            world.run_for(secs(8));
+            world.run_for(UNTIL_BOTH_SIDES_LEAD);
             publish_on(world, "n0", "minority");
             world.run_for(secs(3));
             let seen = publish_on(world, "n1", "majority");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::join;
 use headcount::config::Limits;
-use headcount::{HomeRequires, Rooms, RoomsError, SocketEvent};
+use headcount::{Rooms, RoomsError, SocketEvent};
 use headcount_simulations::{Simulation, World, seeds};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
@@ -170,20 +170,15 @@ fn a_kick_reaches_a_socket_that_a_sick_node_has_not_listed_yet() {
 #[test]
 #[ignore = "slow"]
 fn the_sockets_of_a_crashed_node_fail_no_kick() {
-    for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        run_with(
-            |it| it.configure(move |config| config.home_requires = requires),
-            |world, [a, _, c]| {
-                let _player = connect(world, "c", c, "player");
-                world.crash("c");
-                for _ in 0..2 {
-                    world.run_for(secs(2));
-                    timed(world, a.to("guild").disconnect()).0.unwrap();
-                    world.run_for(secs(60));
-                }
-            },
-        );
-    }
+    run(|world, [a, _, c]| {
+        let _player = connect(world, "c", c, "player");
+        world.crash("c");
+        for _ in 0..2 {
+            world.run_for(secs(2));
+            timed(world, a.to("guild").disconnect()).0.unwrap();
+            world.run_for(secs(60));
+        }
+    });
 }
 
 #[test]
@@ -251,27 +246,22 @@ fn a_join_does_not_skip_a_distant_node() {
 
 #[test]
 fn joins_during_a_rolling_deploy_cause_no_gap() {
-    for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        run_with(
-            |it| it.configure(move |config| config.home_requires = requires),
-            |world, [a, ..]| {
-                let mut player = connect(world, "a", a, "player");
-                let a = a.clone();
-                let joins = async move {
-                    for n in 0..5000 {
-                        let joining = a.to("player").join(n.to_string());
-                        join(joining, sleep(millis(10))).await.0.unwrap();
-                    }
-                };
-                world.on("a", async move |_| drop(spawn_local(joins)));
-                for name in ["b", "c"] {
-                    world.leave(name);
-                    world.start(name);
-                    world.run_for(secs(2));
-                }
-                assert!(player.rooms().len() > 100);
-                assert_eq!(received(&mut player), [""; 0], "{requires:?}");
-            },
-        );
-    }
+    run(|world, [a, ..]| {
+        let mut player = connect(world, "a", a, "player");
+        let a = a.clone();
+        let joins = async move {
+            for n in 0..5000 {
+                let joining = a.to("player").join(n.to_string());
+                join(joining, sleep(millis(10))).await.0.unwrap();
+            }
+        };
+        world.on("a", async move |_| drop(spawn_local(joins)));
+        for name in ["b", "c"] {
+            world.leave(name);
+            world.start(name);
+            world.run_for(secs(2));
+        }
+        assert!(player.rooms().len() > 100);
+        assert_eq!(received(&mut player), [""; 0]);
+    });
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use headcount::rooms::Socket;
-use headcount::{HomeRequires, Presence as _, Rooms, RoomsError, SocketEvent};
+use headcount::{Presence as _, Rooms, RoomsError, SocketEvent};
 use headcount_simulations::{Simulation, World, seeds};
 use tokio::task::spawn_local;
 
@@ -218,24 +218,20 @@ fn an_ask_waits_for_a_stalled_node_unless_its_sockets_are_elsewhere() {
 #[test]
 fn a_rolling_deploy_causes_no_gap() {
     for seed in seeds(0..2) {
-        for requires in [HomeRequires::Any, HomeRequires::Majority] {
-            let simulation = Simulation::of(["a", "b", "c"]).seed(seed);
-            let simulation = simulation.configure(move |config| config.home_requires = requires);
-            simulation.run(|world| {
-                world.start_all();
-                world.settle();
-                let node = world.node("c");
-                let rooms = world.on("c", async move |_| node.rooms("/").await.unwrap());
-                let mut player = connect(world, "c", &rooms, "player");
-                for name in ["a", "b", "a", "b"] {
-                    // With `majority`, each leader writes under an origin that ends with its term.
-                    world.on("c", async |it| it.atomic().incr("n").await.unwrap());
-                    world.leave(name);
-                    world.start(name);
-                    world.run_for(secs(3));
-                }
-                assert_eq!(received(&mut player), [""; 0], "{requires:?}");
-            });
-        }
+        Simulation::of(["a", "b", "c"]).seed(seed).run(|world| {
+            world.start_all();
+            world.settle();
+            let node = world.node("c");
+            let rooms = world.on("c", async move |_| node.rooms("/").await.unwrap());
+            let mut player = connect(world, "c", &rooms, "player");
+            for name in ["a", "b", "a", "b"] {
+                // Each leader writes under an origin that ends with its term.
+                world.on("c", async |it| it.atomic().incr("n").await.unwrap());
+                world.leave(name);
+                world.start(name);
+                world.run_for(secs(3));
+            }
+            assert_eq!(received(&mut player), [""; 0]);
+        });
     }
 }

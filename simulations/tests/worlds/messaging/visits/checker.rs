@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use headcount::backup::{Backup, RestoreOptions};
-use headcount::{AnyNode, HomeRequires, Presence as _};
+use headcount::{AnyNode, Presence as _};
 use headcount_simulations::{Server, Simulation, World, seeds};
 use runtime_harness::visits::{
     Backend, Bounds, Clock, Fault, Incident, IncidentKind, Log, Plan, admits_its_full_limit, judge,
@@ -47,8 +47,6 @@ fn play(seed: u64) -> Result<(), String> {
         .seed(seed)
         .tick(Duration::from_millis(20))
         .configure(|config| {
-            config.home_requires =
-                [HomeRequires::Any, HomeRequires::Majority][seed as usize / 4 % 2];
             config.limits.max_memory_bytes = MAX_MEMORY_BYTES;
             // A long outage then makes the nodes reincarnate.
             if seed.is_multiple_of(3) {

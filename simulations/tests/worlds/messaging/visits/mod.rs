@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use headcount::roster::{Guard, OfflineEvent};
-use headcount::{Error, HomeRequires, Node, Presence as _, Roster};
+use headcount::{Error, Node, Presence as _, Roster};
 use headcount_simulations::{Server, ServerResult, Simulation, World, seeds, with_state};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -94,11 +94,9 @@ async fn serve(server: Server, acknowledges: bool) -> ServerResult {
 }
 
 fn cluster(seed: u64, acknowledges: bool) -> Simulation {
-    let simulation = Simulation::of(NODES)
+    Simulation::of(NODES)
         .seed(seed)
-        .tick(Duration::from_millis(10));
-    let requires = [HomeRequires::Any, HomeRequires::Majority][seed as usize % 2];
-    (simulation.configure(|config| config.home_requires = requires))
+        .tick(Duration::from_millis(10))
         .node(move |server| serve(server, acknowledges))
 }
 
