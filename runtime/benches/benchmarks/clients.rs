@@ -34,7 +34,7 @@ const VICTIM: usize = 2;
 const PHASE: Duration = Duration::from_secs(10);
 /// How many servers start at once. They must fit into a node's listen backlog.
 const START_BATCH: usize = 500;
-/// Atomic commands use this many keys, so that every node is the home node of some.
+/// Atomic commands use this many keys.
 const COUNTERS: usize = 30;
 const SHORT_CONNECTIONS: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

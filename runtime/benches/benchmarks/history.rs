@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use headcount::{Ack, Config, HomeRequires, Node, Presence as _};
+use headcount::{Config, Node, Presence as _};
 
 use crate::harness::measure::median;
 
@@ -27,19 +27,17 @@ pub(crate) fn run(_: &[String]) {
     runtime.unwrap().block_on(async {
         println!("{:<50}{:>24}{:>24}", "", "processor us", "elapsed us");
         println!("{:<50}{}", "", " counter publish   ratio".repeat(2));
-        publish(HomeRequires::Any).await;
-        publish(HomeRequires::Majority).await;
+        publish().await;
     });
 }
 
-async fn cluster(requires: HomeRequires) -> Vec<Node> {
+async fn cluster() -> Vec<Node> {
     let mut nodes: Vec<Node> = Vec::new();
     for name in ["a", "b", "c"] {
         let mut config = Config::default();
         config.name = Some(name.to_owned());
         "127.0.0.1:0".clone_into(&mut config.listen);
         config.seeds = nodes.iter().map(|it| it.me().addr.to_string()).collect();
-        config.home_requires = requires;
         let node = Node::builder(name).config(config).start().await.unwrap();
         node.ready().await.unwrap();
         nodes.push(node);
@@ -47,45 +45,34 @@ async fn cluster(requires: HomeRequires) -> Vec<Node> {
     nodes
 }
 
-async fn publish(requires: HomeRequires) {
-    let nodes = cluster(requires).await;
+async fn publish() {
+    let nodes = cluster().await;
     let presence = nodes[0].presence();
-    // A counter and a history with the same key have the same home node. They get a cluster each.
-    let other_nodes = cluster(requires).await;
-    let keys: Vec<String> = (0..TOPICS)
-        .map(|n| format!("headcount:history:1:{n}"))
-        .collect();
+    let keys: Vec<String> = (0..TOPICS).map(|n| format!("counter:{n}")).collect();
     let history = |n: usize| presence.history(n.to_string()).max_len(MAX_LEN);
     let topics: Vec<_> = (0..TOPICS)
         .map(|n| history(n).max_age(Duration::from_hours(1)))
         .collect();
-    let plain = other_nodes[0].presence().atomic();
-    let durable = plain.acknowledged(Ack::Peers(1), Duration::from_secs(10));
-    let mut counters = vec![("counter", plain)];
-    if requires == HomeRequires::Any {
-        counters.push(("counter on two nodes", durable));
-    }
-    for (name, counter) in counters {
-        for callers in [1, TOPICS] {
-            let increment = async |n: usize| assert!(counter.incr(&keys[n]).await.unwrap() > 0);
-            let publish = async |n: usize| topics[n].publish(MESSAGE).await.map(drop).unwrap();
-            let mut turns = Vec::new();
-            for _ in 0..TURNS {
-                turns.push([turn(callers, increment).await, turn(callers, publish).await]);
-            }
-            print!("{:<50}", format!("{requires:?}, {name}, {callers} at once"));
-            for metric in 0..2 {
-                let of = |which: usize| median(turns.iter().map(|it| it[which][metric]).collect());
-                let ratios = turns.iter().map(|it| it[1][metric] / it[0][metric]);
-                print!(
-                    "{:>8.1}{:>8.1}{:>8.2}",
-                    of(0),
-                    of(1),
-                    median(ratios.collect())
-                );
-            }
-            println!();
+    let counter = presence.atomic();
+    for callers in [1, TOPICS] {
+        let increment = async |n: usize| assert!(counter.incr(&keys[n]).await.unwrap() > 0);
+        let publish = async |n: usize| topics[n].publish(MESSAGE).await.map(drop).unwrap();
+        let mut turns = Vec::new();
+        for _ in 0..TURNS {
+            turns.push([turn(callers, increment).await, turn(callers, publish).await]);
         }
+        print!("{:<50}", format!("{callers} at once"));
+        for metric in 0..2 {
+            let of = |which: usize| median(turns.iter().map(|it| it[which][metric]).collect());
+            let ratios = turns.iter().map(|it| it[1][metric] / it[0][metric]);
+            print!(
+                "{:>8.1}{:>8.1}{:>8.2}",
+                of(0),
+                of(1),
+                median(ratios.collect())
+            );
+        }
+        println!();
     }
 }
 

@@ -1,18 +1,28 @@
-// Compares Colyseus' remote room calls with those on one Redis. It needs Linux.
+// Compares Colyseus' remote room calls and `joinOrCreate` with those on one Valkey, without and with `dataDir`. The
+// stacks take turns. It needs Linux.
 //
 //   runtime/node/build && node bench/room-calls.mjs [servers]     (in the directory that the build prints)
 import { fork } from "node:child_process";
 import { once } from "node:events";
+import fs from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 
+import { compare } from "./comparison.mjs";
 import { cpuMicroseconds, median } from "./processes.mjs";
 import { startRedis } from "./redis.mjs";
 
 const ROUNDS = 9;
 const TIMEOUT_MS = 20_000;
-const WARM_UP = { ticks: 100, callsPerTick: 50 };
-const LOADS = { "one at a time": { ticks: 300, callsPerTick: 1 }, "50 a tick": { ticks: 30, callsPerTick: 50 } };
+
+/** The servers share the ticks of each load, because the leader's requests are the fastest. */
+const LOADS = {
+  "a room call": { request: "call", ticks: 300, callsPerTick: 1 },
+  "50 room calls at once": { request: "call", ticks: 32, callsPerTick: 50 },
+  "joinOrCreate, an open room": { request: "join", ticks: 100, callsPerTick: 1 },
+  "joinOrCreate, a new room": { request: "create", ticks: 60, callsPerTick: 1 },
+  "joinOrCreate, 10 new rooms at once": { request: "create", ticks: 12, callsPerTick: 10 },
+};
 
 const started = [];
 
@@ -20,53 +30,51 @@ async function main(count) {
   if (!(Number.isInteger(count) && count >= 3 && count <= 32))
     throw new Error("the number of servers must be from 3 to 32");
   const redis = await startRedis();
+  // Not in the temporary directory, which may be in memory.
+  const dataDir = fs.mkdtempSync("room-calls-");
   process.on("exit", () => {
     for (const child of started) child.kill("SIGKILL");
+    fs.rmSync(dataDir, { recursive: true, maxRetries: 5 });
   });
-  const clusters = [
-    { name: "Redis", servers: await startServers(count, { redisPort: redis.port }), stores: [redis] },
-    { name: "headcount", servers: await startServers(count, {}), stores: [] },
-  ];
-  const samples = {};
-  const record = (row, name, value) => ((samples[row] ??= {})[name] ??= []).push(value);
-
-  for (const { servers } of clusters) await run(servers, WARM_UP);
-  for (const [label, load] of Object.entries(LOADS)) {
-    for (let round = 0; round < ROUNDS; round++) {
-      for (const { name, servers, stores } of clusters) {
-        const before = cpuMicroseconds([...servers, ...stores]);
-        const latency = await run(servers, load);
-        record(
-          `CPU for each call, ${label}`,
-          name,
-          (cpuMicroseconds([...servers, ...stores]) - before) / load.ticks / load.callsPerTick,
-        );
-        if (load.callsPerTick === 1) record("latency", name, latency);
-      }
-    }
-  }
-  for (const { name, servers } of clusters) {
+  const stacks = {
+    Valkey: { servers: await startServers(count, { redisPort: redis.port }), stores: [redis] },
+    headcount: { servers: await startServers(count, {}), stores: [] },
+    "with dataDir": { servers: await startServers(count, { dataDir }), stores: [] },
+  };
+  // The first rounds warm the engine up.
+  for (const stack of Object.values(stacks)) for (let round = 0; round < 2; round++) await measureLoads(stack);
+  console.log(`${count} servers; microseconds`);
+  await compare(stacks, ROUNDS, measureLoads);
+  await compare(stacks, 1, async ({ servers }) => {
     servers.at(-1).kill("SIGSTOP");
     await sleep(100);
-    record("first call while a third server is paused", name, await run(servers, { ticks: 1, callsPerTick: 1 }));
+    const latency = await run(servers[0], { request: "call", ticks: 1, callsPerTick: 1 });
     servers.at(-1).kill("SIGCONT");
-  }
-  console.log(`${count} servers; microseconds`);
-  console.table(
-    Object.fromEntries(
-      Object.entries(samples).map(([row, byName]) => {
-        const [Redis, headcount] = Object.values(byName).map((values) => Math.round(median(values)));
-        return [row, { Redis, headcount, ratio: Number((headcount / Redis).toFixed(2)) }];
-      }),
-    ),
-  );
+    return { "first call while a third server is paused": latency };
+  });
   process.exit();
+}
+
+async function measureLoads({ servers, stores }) {
+  const results = {};
+  for (const [name, load] of Object.entries(LOADS)) {
+    const ticks = Math.ceil(load.ticks / servers.length);
+    const before = cpuMicroseconds([...servers, ...stores]);
+    let latencies = 0;
+    for (const server of servers) latencies += await run(server, { ...load, ticks });
+    const cpu = cpuMicroseconds([...servers, ...stores]) - before;
+    results[`${name}: latency`] = latencies / servers.length;
+    results[`${name}: CPU for each`] = cpu / servers.length / ticks / load.callsPerTick;
+    // `RedisDriver` reads all listings for each request, so rooms must not accumulate.
+    for (const server of servers) await run(server, { request: "dispose", ticks: 1, callsPerTick: 1 });
+  }
+  return results;
 }
 
 async function startServers(count, options) {
   const seeds = [];
   for (let index = 0; index < count; index++) {
-    started.push(fork(fileURLToPath(import.meta.url), [JSON.stringify({ ...options, index, seeds })]));
+    started.push(fork(fileURLToPath(import.meta.url), [JSON.stringify({ ...options, index, count, seeds })]));
     seeds.push(await nextMessage(started.at(-1)));
   }
   return started.slice(-count);
@@ -75,42 +83,49 @@ async function startServers(count, options) {
 const nextMessage = async (child) =>
   (await once(child, "message", { signal: globalThis.AbortSignal.timeout(6 * TIMEOUT_MS) }))[0];
 
-/** Makes the first server call the room of the second. Resolves with the median time of a tick, in microseconds. */
-function run([caller], load) {
+/** Makes a server send requests. Resolves with the median time of a tick, in microseconds. */
+function run(caller, load) {
   caller.send(load);
   return nextMessage(caller);
 }
 
-async function serve({ redisPort, index, seeds }) {
+async function serve({ redisPort, dataDir, index, count, seeds }) {
   const { Room, matchMaker } = await import("@colyseus/core");
+  const { RedisDriver } = await import("@colyseus/redis-driver");
   const { RedisPresence } = await import("@colyseus/redis-presence");
-  const { HeadcountPresence } = await import("headcount/colyseus");
+  const { HeadcountDriver, HeadcountPresence } = await import("headcount/colyseus");
+  const redis = { host: "127.0.0.1", port: redisPort };
   const presence = redisPort
-    ? new RedisPresence({ host: "127.0.0.1", port: redisPort })
-    : new HeadcountPresence({ listen: "127.0.0.1:0", seeds });
-  // A call does not use the driver.
-  await matchMaker.setup(presence);
-  matchMaker.defineRoomType(
-    "game",
-    class extends Room {
-      autoDispose = false;
-      onCreate() {
-        this.roomId = `room${index}`;
-        this.patchRate = 60_000;
-      }
-    },
-  );
+    ? new RedisPresence(redis)
+    : new HeadcountPresence({ name: `server-${index}`, listen: "127.0.0.1:0", seeds, dataDir });
+  await matchMaker.setup(presence, redisPort ? new RedisDriver(redis) : new HeadcountDriver(presence));
+  const created = [];
+  class Game extends Room {
+    autoDispose = false;
+    seatReservationTimeout = 3600;
+    onCreate({ map, isPermanent }) {
+      if (isPermanent) this.roomId = map;
+      else created.push(this);
+      this.patchRate = 60_000;
+    }
+  }
+  matchMaker.defineRoomType("game", Game).filterBy(["map"]);
   await matchMaker.accept();
-  await matchMaker.handleCreateRoom("game", {});
-  process.on("message", async ({ ticks, callsPerTick }) => {
+  await matchMaker.handleCreateRoom("game", { map: `room${index}`, isPermanent: true });
+
+  const nextRoom = `room${(index + 1) % count}`;
+  let maps = 0;
+  const requests = {
+    call: () => matchMaker.remoteRoomCall(nextRoom, "hasReachedMaxClients", [], TIMEOUT_MS),
+    join: () => matchMaker.joinOrCreate("game", { map: nextRoom }),
+    create: () => matchMaker.joinOrCreate("game", { map: `${index}-${maps++}` }),
+    dispose: () => Promise.all(created.splice(0).map((room) => room.disconnect())),
+  };
+  process.on("message", async ({ request, ticks, callsPerTick }) => {
     const times = [];
     for (let tick = 0; tick < ticks; tick++) {
       const start = performance.now();
-      await Promise.all(
-        Array.from({ length: callsPerTick }, () =>
-          matchMaker.remoteRoomCall("room1", "hasReachedMaxClients", [], TIMEOUT_MS),
-        ),
-      );
+      await Promise.all(Array.from({ length: callsPerTick }, requests[request]));
       times.push((performance.now() - start) * 1000);
       await sleep(2);
     }

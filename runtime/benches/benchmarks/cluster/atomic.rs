@@ -1,9 +1,9 @@
 //! The cost of an uncontended atomic command, in this build and in another one.
 //!
 //! `cargo bench -p headcount --all-features -- atomic OTHER [THIS]` takes the paths of `headcount`
-//! executables. Each runs as three nodes on loopback. One Redis client sends one command at a time,
-//! on keys with all three home nodes. The clusters take short turns, so that both see the same load
-//! on the machine, and the median of the turns is shown. Needs Linux.
+//! executables. Each runs as three nodes on loopback. One Redis client sends one command at a time.
+//! The clusters take short turns, so that both see the same load on the machine, and the median of
+//! the turns is shown. Needs Linux.
 
 #![allow(clippy::unwrap_used)] // a failure ends the benchmark
 
@@ -33,7 +33,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(program: &str, home_requires: &str) -> Self {
+    fn start(program: &str) -> Self {
         let address = || format!("127.0.0.1:{}", free_port());
         let listens = [address(), address(), address()];
         let ports = [address(), address(), address()];
@@ -48,14 +48,7 @@ impl Cluster {
                 "--listen",
                 &listens[n],
             ]);
-            command.args([
-                "--seeds",
-                &listens.join(","),
-                "--cluster-size",
-                "3",
-                "--home-requires",
-                home_requires,
-            ]);
+            command.args(["--seeds", &listens.join(","), "--cluster-size", "3"]);
             Competitor::start(command.args(["--resp-listen", &ports[n]])).expect("the program runs")
         };
         let mut nodes: Vec<Competitor> = (0..listens.len()).map(start).collect();
@@ -121,30 +114,26 @@ pub(crate) fn run(args: &[String]) {
         "", "processor time, us", "latency, us"
     );
     println!("{:<28}{}", "", "   other    this   ratio".repeat(2));
-    for home_requires in ["any", "majority"] {
-        let mut clusters = programs
-            .each_ref()
-            .map(|program| Cluster::start(program, home_requires));
-        for (prepare, command) in COMMANDS {
-            let turn = |_| {
-                clusters
-                    .each_mut()
-                    .map(|cluster| cluster.turn(prepare, command))
-            };
-            let turns: Vec<[[f64; 2]; 2]> = (0..TURNS).map(turn).collect();
-            print!("{home_requires:<10}{command:<18}");
-            for metric in 0..2 {
-                let [other, this] = [0, 1]
-                    .map(|build| median(turns.iter().map(|turn| turn[build][metric]).collect()));
-                let ratio = median(
-                    turns
-                        .iter()
-                        .map(|[other, this]| this[metric] / other[metric])
-                        .collect(),
-                );
-                print!("{other:>8.1}{this:>8.1}{ratio:>8.2}");
-            }
-            println!();
+    let mut clusters = programs.each_ref().map(|program| Cluster::start(program));
+    for (prepare, command) in COMMANDS {
+        let turn = |_| {
+            clusters
+                .each_mut()
+                .map(|cluster| cluster.turn(prepare, command))
+        };
+        let turns: Vec<[[f64; 2]; 2]> = (0..TURNS).map(turn).collect();
+        print!("{command:<28}");
+        for metric in 0..2 {
+            let [other, this] =
+                [0, 1].map(|build| median(turns.iter().map(|turn| turn[build][metric]).collect()));
+            let ratio = median(
+                turns
+                    .iter()
+                    .map(|[other, this]| this[metric] / other[metric])
+                    .collect(),
+            );
+            print!("{other:>8.1}{this:>8.1}{ratio:>8.2}");
         }
+        println!();
     }
 }

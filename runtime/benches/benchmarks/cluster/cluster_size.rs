@@ -73,11 +73,9 @@ fn measure(program: &str, size: usize) {
     });
     let resident: f64 = members.iter().map(|it| resident_mb(&it.process.0)).sum();
     row("idle: resident MB for each", resident / size as f64);
-    // The first atomic commands make each home node acquire its lease.
     let commands = [
         ("SET", "SET key:", " v", 100),
-        ("first INCRs", "INCR counter:", "", 50),
-        ("later INCRs", "INCR counter:", "", 50),
+        ("INCR", "INCR counter:", "", 50),
     ];
     for (name, prefix, suffix, rate) in commands {
         let count = rate * WINDOW.as_secs() as u32;

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use headcount::{HomeRequires, Node, Presence as _};
+use headcount::{Node, Presence as _};
 use tokio::time::sleep;
 
 use crate::harness::measure::{MILLION, expect_ready, start};
@@ -18,9 +18,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run() {
     println!("atomic increments, 20 keys, five nodes   calls   failed   longest, ms");
-    for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        bench_restarts(requires).await;
-    }
+    bench_restarts().await;
     println!(
         "a node joins while another writes     ready, s   longest stall of the joiner, of the \
          other, ms"
@@ -30,11 +28,9 @@ pub(crate) async fn run() {
     }
 }
 
-async fn bench_restarts(requires: HomeRequires) {
+async fn bench_restarts() {
     let ready = async |index: usize, seed: Option<&Node>| {
-        let builder = Node::builder(format!("n{index}"))
-            .listen("127.0.0.1:0")
-            .home_requires(requires);
+        let builder = Node::builder(format!("n{index}")).listen("127.0.0.1:0");
         let node = builder
             .seeds(seed.map(|seed| seed.me().addr.to_string()))
             .start()
@@ -46,19 +42,14 @@ async fn bench_restarts(requires: HomeRequires) {
     let caller = ready(4, None).await;
     let mut others = join_all((0..4).map(|index| ready(index, Some(&caller)))).await;
     sleep(Duration::from_secs(2)).await;
-    measure_calls(
-        &format!("{requires}, no restarts"),
-        &caller,
-        sleep(Duration::from_secs(4)),
-    )
-    .await;
+    measure_calls("no restarts", &caller, sleep(Duration::from_secs(4))).await;
     let restarting = async {
         for index in (0..4).cycle().take(20) {
             others.remove(0).leave().await;
             others.push(ready(index, Some(&caller)).await);
         }
     };
-    measure_calls(&format!("{requires}, 20 restarts"), &caller, restarting).await;
+    measure_calls("20 restarts", &caller, restarting).await;
 }
 
 /// Measures atomic increments until `meanwhile` completes.

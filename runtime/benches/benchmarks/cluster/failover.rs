@@ -15,7 +15,7 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use headcount::actors::{Actors, Calls, Here, Hosted, Hosting};
 use headcount::membership::MemberState;
-use headcount::{HomeRequires, Node, Presence as _, Watching as _};
+use headcount::{Node, Presence as _, Watching as _};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -32,31 +32,12 @@ const ROUND_TIMEOUT: Duration = Duration::from_mins(2);
 struct Case {
     nodes: usize,
     is_silent: bool,
-    mode: Mode,
     detection_ms: u64,
     /// Contains each node's `data_dir`.
     directory: Option<PathBuf>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-enum Mode {
-    Any,
-    Majority,
-    /// `majority`, with [`Hosted::EARLY_TAKEOVER`].
-    Early,
-}
-
-impl Mode {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Any => "any",
-            Self::Majority => "majority",
-            Self::Early => "majority, early",
-        }
-    }
-}
-
-struct Match<const EARLY: bool>(Here<Self>);
+struct Match(Here<Self>);
 
 #[derive(Message, Serialize, Deserialize)]
 #[rtype(result = "()")]
@@ -66,17 +47,17 @@ struct Ping;
 #[rtype(result = "bool")]
 struct Save;
 
-impl<const EARLY: bool> Actor for Match<EARLY> {
+impl Actor for Match {
     type Context = Context<Self>;
 }
 
-impl<const EARLY: bool> Handler<Ping> for Match<EARLY> {
+impl Handler<Ping> for Match {
     type Result = ();
 
     fn handle(&mut self, _: Ping, _: &mut Context<Self>) {}
 }
 
-impl<const EARLY: bool> Handler<Save> for Match<EARLY> {
+impl Handler<Save> for Match {
     type Result = ResponseFuture<bool>;
 
     fn handle(&mut self, _: Save, _: &mut Context<Self>) -> Self::Result {
@@ -85,12 +66,11 @@ impl<const EARLY: bool> Handler<Save> for Match<EARLY> {
     }
 }
 
-impl<const EARLY: bool> Hosted for Match<EARLY> {
+impl Hosted for Match {
     type Saved = ();
     type Event = ();
 
     const REBALANCE: bool = false;
-    const EARLY_TAKEOVER: bool = EARLY;
 
     fn calls(calls: &mut Calls<Self>) {
         calls.on::<Ping>("ping").on::<Save>("save");
@@ -112,34 +92,29 @@ pub(crate) async fn run(args: &[String]) {
     }
     println!("seconds from the failure, median of {ROUNDS} runs (the longest in parentheses)");
     println!(
-        "nodes  failure  home_requires    detection_time  entries gone  longest atomic  {ACTORS} actors answer"
+        "nodes  failure  detection_time  entries gone  longest atomic  {ACTORS} actors answer"
     );
-    for (nodes, is_silent, mode, detection_ms) in [
-        (3, false, Mode::Any, 3_000),
-        (3, false, Mode::Early, 3_000),
-        (3, false, Mode::Majority, 3_000),
-        (3, true, Mode::Early, 3_000),
-        (3, true, Mode::Any, 3_000),
-        (3, true, Mode::Any, 1_000),
-        (3, true, Mode::Any, 400),
-        (30, false, Mode::Any, 3_000),
-        (30, true, Mode::Any, 3_000),
+    for (nodes, is_silent, detection_ms) in [
+        (2, false, 3_000),
+        (3, false, 3_000),
+        (3, true, 3_000),
+        (3, true, 1_000),
+        (3, true, 400),
+        (30, false, 3_000),
+        (30, true, 3_000),
     ] {
         let case = Case {
             nodes,
             is_silent,
-            mode,
             detection_ms,
             directory: None,
         };
         report(&case).await;
     }
     println!("\na call that awaits a save, among three nodes");
-    println!("home_requires  data_dir  median in us  saves a second, by {ACTORS} actors");
-    for mode in [Mode::Any, Mode::Majority] {
-        for has_disks in [false, true] {
-            report_saves(mode, has_disks).await;
-        }
+    println!("data_dir  median in us  saves a second, by {ACTORS} actors");
+    for has_disks in [false, true] {
+        report_saves(has_disks).await;
     }
 }
 
@@ -155,23 +130,17 @@ async fn report(case: &Case) {
         format!("{:.2} ({longest:.2})", median(times))
     });
     println!(
-        "{:5}  {:7}  {:15}  {:14}  {entries:12}  {atomic:14}  {actors}",
+        "{:5}  {:7}  {:14}  {entries:12}  {atomic:14}  {actors}",
         case.nodes,
         if case.is_silent { "silent" } else { "kill -9" },
-        case.mode.name(),
         format!("{} ms", case.detection_ms),
     );
 }
 
 async fn start(name: &str, seeds: &[String], case: &Case) -> Node {
-    let requires = match case.mode {
-        Mode::Any => HomeRequires::Any,
-        Mode::Majority | Mode::Early => HomeRequires::Majority,
-    };
     let mut builder = Node::builder(name)
         .listen("127.0.0.1:0")
         .seeds(seeds)
-        .home_requires(requires)
         .detection_time(Duration::from_millis(case.detection_ms));
     if let Some(directory) = &case.directory {
         builder = builder.data_dir(directory.join(name));
@@ -181,16 +150,12 @@ async fn start(name: &str, seeds: &[String], case: &Case) -> Node {
     node
 }
 
-fn matches(node: &Node) -> Actors<Match<false>> {
+fn matches(node: &Node) -> Actors<Match> {
     node.actors("match")
 }
 
-async fn host(node: &Node, case: &Case) -> Hosting {
-    let hosting = match case.mode {
-        Mode::Any | Mode::Majority => matches(node).host().await,
-        Mode::Early => node.actors::<Match<true>>("match").host().await,
-    };
-    hosting.expect("a host")
+async fn host(node: &Node) -> Hosting {
+    matches(node).host().await.expect("a host")
 }
 
 async fn create_matches(node: &Node) -> Vec<String> {
@@ -209,7 +174,7 @@ async fn serve(name: &str, seeds: &[String], case: &Case) {
         std::process::exit(0);
     });
     let node = start(name, seeds, case).await;
-    let _hosting = host(&node, case).await;
+    let _hosting = host(&node).await;
     let presence = node.presence();
     let mut changes = presence.watch("online").await.expect("a watch");
     if name == VICTIM {
@@ -270,7 +235,7 @@ async fn measure_failover(case: &Case) -> [Duration; 3] {
     let node = start("observer", &seeds, case).await;
     let matches = matches(&node);
     let ids = create_matches(&node).await;
-    let _hosting = host(&node, case).await;
+    let _hosting = host(&node).await;
     let _others: Vec<Server> = (2..case.nodes)
         .map(|index| Server::start(&format!("n{index}"), &seeds, case).0)
         .collect();
@@ -279,7 +244,7 @@ async fn measure_failover(case: &Case) -> [Duration; 3] {
     assert!(members.iter().all(|(_, state)| *state == MemberState::Up));
     assert_eq!(node.stats().presence.actors, 0, "the victim has them all");
     let is_leader = node.leader().is_some_and(|it| it.whole() == VICTIM);
-    assert_eq!(is_leader, case.mode != Mode::Any, "the victim leads");
+    assert!(is_leader, "the victim leads");
 
     let presence = node.presence();
     let is_over = Cell::new(false);
@@ -298,9 +263,9 @@ async fn measure_failover(case: &Case) -> [Duration; 3] {
         victim.fail(case.is_silent);
         let failed_at = Instant::now();
         let entries = async {
-            let others = (case.nodes - 2).to_string();
+            let others = (case.nodes > 2).then(|| (case.nodes - 2).to_string().into());
             while presence.scard("online").await != Ok(0)
-                || presence.get("noticed").await != Ok(Some(others.clone().into()))
+                || presence.get("noticed").await != Ok(others.clone())
             {
                 sleep(POLL_INTERVAL).await;
             }
@@ -325,12 +290,11 @@ async fn measure_failover(case: &Case) -> [Duration; 3] {
 }
 
 /// Measures awaited saves on two hosts, of which one leads, through a third node.
-async fn report_saves(mode: Mode, has_disks: bool) {
+async fn report_saves(has_disks: bool) {
     let directory = tempfile::tempdir().expect("a directory");
     let case = Case {
         nodes: 3,
         is_silent: false,
-        mode,
         detection_ms: 3_000,
         directory: has_disks.then(|| directory.path().to_owned()),
     };
@@ -354,7 +318,6 @@ async fn report_saves(mode: Mode, has_disks: bool) {
         join_all(ids.iter().map(save)).await;
     }
     let rate = (ROUNDS * ACTORS) as f64 / began.elapsed().as_secs_f64();
-    let (name, time) = (mode.name(), median(times));
-    println!("{name:13}  {has_disks:8}  {time:<12.0}  {rate:.0}");
+    println!("{has_disks:8}  {:<12.0}  {rate:.0}", median(times));
     node.kill();
 }

@@ -3,7 +3,7 @@
 //!
 //! `cargo bench -p headcount --all-features -- isolation [faults|crowds]` takes about two minutes,
 //! and needs Unix. Relays add a round trip of about 0.8 ms, between servers and to Redis. Only calls
-//! that begin during a fault count. A third of the tables have their home on the third server.
+//! that begin during a fault count.
 
 mod calls;
 mod servers;

@@ -1,4 +1,5 @@
-//! Primary mode with `home_requires = "majority"`: throughput, and the cost of a paused follower.
+//! Primary mode beside Redis with replicas: throughput without and with disks, and the cost of a
+//! paused follower.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -6,9 +7,7 @@ use std::time::{Duration, Instant};
 use super::{RATE_LIMITER, ROUNDS, Server, Unavailable};
 use super::{call, connect, load_script, median, wait_for_reply};
 
-pub(super) const MAJORITY: (&str, &str) = ("HEADCOUNT_HOME_REQUIRES", "majority");
-
-/// Longer than a lease, and than the time after which the follower is marked Down.
+/// Longer than the time after which the follower is marked Down.
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// Measures three nodes of the `headcount` binary `program`, with commands sent to the primary.
@@ -18,18 +17,15 @@ pub(super) fn compare(program: &str) -> Result<(), Unavailable> {
     println!("\n50 connections, pipelines of 16: CPU us per command; thousand commands per second");
     println!(
         "{:<28}{:>8}{:>10}  |{:>8}{:>10}",
-        "", "Redis", "majority", "Redis", "majority"
+        "", "Redis", "nodes", "Redis", "nodes"
     );
     let cluster = |variables| Server::nodes_of(program, 3, "primary", variables);
-    compare_throughput(
-        "no disk",
-        &[Server::replicated_redis(&[])?, cluster(&[MAJORITY])],
-    )?;
+    compare_throughput("no disk", &[Server::replicated_redis(&[])?, cluster(&[])])?;
     let always = ["--appendonly", "yes", "--appendfsync", "always"];
     let redis = Server::replicated_redis(&always)?;
-    let with_disks = [MAJORITY, ("HEADCOUNT_DATA_DIR", &path)];
+    let with_disks = [("HEADCOUNT_DATA_DIR", &path)];
     compare_throughput("disks", &[redis, cluster(&with_disks)])?;
-    pause_follower(&cluster(&[MAJORITY]));
+    pause_follower(&cluster(&[]));
     Ok(())
 }
 

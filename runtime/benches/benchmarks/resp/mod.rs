@@ -9,7 +9,7 @@
 //! selects commands by name, with `leaderboard` only the sorted set of a million members, and with
 //! `primary` only primary mode. `against OTHER` compares this build with another `headcount` binary.
 //! `acl` measures permission checks, and `transfer` the commands that copy a million keys.
-//! `majority [OTHER]` measures primary mode with a majority, of this build or of another, and
+//! `majority [OTHER]` measures primary mode with disks and a paused follower, also of another build, and
 //! `round-trips [OTHER]` its latency between distant nodes. `steady [OTHER]` compares steady rates and
 //! pipelines with Valkey.
 

@@ -1,11 +1,10 @@
-//! Latency with `majority` between distant nodes, which advertise relays that delay their links.
+//! Latency of primary mode between distant nodes, which advertise relays that delay their links.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::majority::MAJORITY;
 use super::{Server, call, median};
 use crate::harness::relay::{Path, relay_gossip, relay_tcp};
 use crate::ports::free_port;
@@ -23,7 +22,7 @@ pub(super) fn measure(program: &str) {
     for (node, relay) in ports {
         relay_tcp(relay, node, Path::new(ONE_WAY), Path::new(ONE_WAY));
     }
-    let nodes = Server::nodes_at(program, &ports, "primary", &[MAJORITY]);
+    let nodes = Server::nodes_at(program, &ports, "primary", &[]);
     let connect = |port: u16| {
         BufReader::new(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("a connection"))
     };

@@ -8,7 +8,6 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
-use super::majority::MAJORITY;
 use super::{Server, Unavailable, call, connect, median, wait_for_reply};
 use crate::harness::process;
 
@@ -30,7 +29,6 @@ const INCR: &str = "INCR counter:__rand_int__";
 enum Mode {
     Local,
     Primary,
-    Majority,
 }
 
 /// Measures three nodes of the `headcount` binary `program`.
@@ -44,8 +42,7 @@ pub(super) fn compare(program: &str) -> Result<(), Unavailable> {
     let publish = format!("PUBLISH r:__rand_int__ {}", "x".repeat(100));
     for (mode, commands) in [
         (Mode::Local, &[SET, GET, INCR, &publish][..]),
-        (Mode::Primary, &[SET, INCR]),
-        (Mode::Majority, &[GET]),
+        (Mode::Primary, &[SET, GET, INCR]),
     ] {
         let nodes = start_nodes(program, mode);
         for command in commands {
@@ -62,7 +59,6 @@ fn start_nodes(program: &str, mode: Mode) -> Server {
     let nodes = match mode {
         Mode::Local => Server::nodes_of(program, 3, "local", &[]),
         Mode::Primary => Server::nodes_of(program, 3, "primary", &[]),
-        Mode::Majority => Server::nodes_of(program, 3, "primary", &[MAJORITY]),
     };
     wait_for_reply(nodes.ports[0], "INCR up", b':');
     nodes
