@@ -10,6 +10,7 @@ pub(crate) mod element;
 pub(crate) mod encoding;
 pub(crate) mod journal;
 pub(crate) mod op;
+pub(crate) mod seats;
 pub(crate) mod subscription_kind;
 pub(crate) mod term_origin;
 pub(crate) mod wire;

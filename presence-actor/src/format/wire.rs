@@ -19,6 +19,7 @@ use crate::format::consensus::{Generation, RaftMessage, Status, VoterId};
 use crate::format::dot::Owner;
 use crate::format::element::ElementKey;
 use crate::format::op::{Action, Op};
+use crate::format::seats::SeatMessage;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::telemetry::health::SlowCause;
 use crate::types::limits::{MAX_POSITION, MAX_SEQUENCE};
@@ -307,6 +308,7 @@ pub(crate) enum Frame {
     Verdict(SlowCause),
     /// Replaces the sender's previous report. The first on a link precedes `Hello`.
     Files(Box<FileReport>),
+    Seats(Box<SeatMessage>),
 }
 
 /// A starting node's own file, and the unused files in its directories by the names of their nodes.
@@ -512,6 +514,11 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         Frame::Raft { message, .. } if !message.is_valid() => {
             return Err(CodecError::malformed("an inconsistent Raft message"));
         }
+        Frame::Seats(message) if !message.is_valid() => {
+            return Err(CodecError::malformed(
+                "a seat message with a number out of range",
+            ));
+        }
         Frame::LogTruncated { .. }
         | Frame::Interest { .. }
         | Frame::InterestApplied { .. }
@@ -544,6 +551,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::Restored { .. }
         | Frame::DiskFull(_)
         | Frame::Files(_)
+        | Frame::Seats(_)
         | Frame::RedisHost { .. }
         | Frame::ExpiryCheck { .. }
         | Frame::Fragment { .. }

@@ -31,7 +31,8 @@ impl State {
         if self.is_standalone() {
             self.execute_queued(budget, now)
         } else {
-            self.drive_consensus(budget, now)
+            let budget = self.drive_consensus(budget, now);
+            self.drive_seats(budget, now)
         }
     }
 
@@ -40,6 +41,7 @@ impl State {
     pub(crate) fn has_atomic_work(&self) -> bool {
         self.can_advance_calls()
             || self.has_round_to_start()
+            || self.has_seat_work()
             || self.is_standalone() && self.next_queued().is_some()
     }
 
@@ -55,5 +57,6 @@ impl State {
     pub(crate) fn atomic_link_changed(&mut self, peer: Origin, now: WallMs) {
         self.calls_link_changed(peer, now);
         self.consensus_link_changed(peer);
+        self.seats_link_changed(peer, now);
     }
 }

@@ -84,6 +84,7 @@ impl State {
         self.replica.origins.get_mut(ix).is_member = true;
         self.peers.record_up(member, self.uptime.round());
         self.begin_return(member.origin(), now);
+        self.seats_member_up(member.origin());
         self.end_gc_hold(member.origin());
         self.atomic_member_changed();
         self.update_readiness();
@@ -126,6 +127,7 @@ impl State {
             }
         }
         self.pubsub.handle_member_down(member.origin());
+        self.seats_member_down(member.origin());
         if let Some(ix) = self.origins.find(member.origin())
             && self.origins.status(ix) == OriginStatus::Up
         {

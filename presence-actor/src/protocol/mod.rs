@@ -17,6 +17,7 @@ pub(crate) mod monitoring;
 mod peers;
 pub(crate) mod replication;
 mod returning_nodes;
+pub(crate) mod seats;
 mod snapshot_scan;
 mod staging;
 #[cfg(test)]
@@ -61,6 +62,7 @@ pub use self::replication::startup_quorum::QuorumShortfall;
 pub use self::replication::startup_wait::StartupWait;
 pub use self::replication::write_mark::WriteMark;
 use self::returning_nodes::ReturningNodes;
+use self::seats::Seats;
 pub use self::tools::{Access, Outage};
 use self::topics::PubSub;
 use crate::format::dot::Owner;
@@ -84,6 +86,7 @@ pub struct State {
     pub(crate) pubsub: PubSub,
     atomic: AtomicState,
     consensus: Consensus,
+    seats: Seats,
     slow_nodes: SlowNodes,
     pub(crate) peers: Peers,
     returning: ReturningNodes,
@@ -158,6 +161,7 @@ impl State {
             batch_sizes: BatchSizes::default(),
             atomic: AtomicState::default(),
             consensus: Consensus::new(origin),
+            seats: Seats::default(),
             slow_nodes: SlowNodes::default(),
             peers: Peers::default(),
             returning: ReturningNodes::new(),

@@ -2,8 +2,9 @@
 //!
 //! Its hidden ephemeral entries date from before the outage. Showing them at once would announce every
 //! player who has quit since. So they stay hidden until this node has applied all that the member had
-//! written when it returned, or for at most [`MAX_CATCH_UP`], because a node that always lags, or has no
-//! link, still has players. Only the visibility waits: the member counts as Up for everything else.
+//! written when it returned, and the ends of the [seats](super::seats) that it has lost. That takes at
+//! most [`MAX_CATCH_UP`], because a node that always lags, or has no link, still has players. Only the
+//! visibility waits: the member counts as Up for everything else.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,6 +54,7 @@ impl State {
             Target::InHello
         };
         self.returning.entry(origin).or_default().target = target;
+        self.query_returning_seats(origin);
         self.replica.renew_client_grace(ix);
         self.show_returned_nodes(now);
     }
@@ -71,6 +73,7 @@ impl State {
     pub(super) fn handle_return_link(&mut self, from: Origin, now: WallMs) {
         if let (Some(it), Some(peer)) = (self.returning.get_mut(&from), self.peers.get(&from)) {
             it.target = Target::Known(peer.position().seq);
+            self.query_returning_seats(from);
             self.show_returned_nodes(now);
         }
     }
@@ -96,6 +99,7 @@ impl State {
         let has_caught_up = |(origin, it): &(&Origin, &Return)| {
             matches!(it.target, Target::Known(seq) if self.origins.applied(**origin) >= seq)
                 && self.is_returning(**origin)
+                && self.has_checked_seats_of(**origin)
         };
         let returned = self.returning.iter().filter(has_caught_up);
         for origin in returned.map(|(origin, _)| *origin).collect::<Vec<_>>() {
@@ -105,6 +109,7 @@ impl State {
 
     /// Periodic work of a gossip round.
     pub(super) fn returning_round(&mut self, now: WallMs) {
+        self.show_returned_nodes(now);
         let mut late = Vec::new();
         for (origin, it) in &mut self.returning {
             let Some(peer) = self.peers.get(origin).filter(|peer| peer.up) else {
@@ -131,5 +136,6 @@ impl State {
         self.returning.remove(&origin);
         let ix = self.replica.intern(origin);
         self.replica.change_status(ix, OriginStatus::Up, now);
+        self.wake_atomic();
     }
 }

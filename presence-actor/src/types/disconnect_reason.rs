@@ -12,4 +12,7 @@ pub enum DisconnectReason {
     Replaced,
     /// This node is leaving or has stopped. The client should reconnect to another server.
     NodeStopped,
+    /// The session's seat was given away while this node was paused or cut off, and the room is full.
+    /// The client should choose another room, or ask for a seat later.
+    SeatLost,
 }

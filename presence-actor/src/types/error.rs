@@ -376,10 +376,10 @@ pub enum TryAgain {
         /// The nodes to start, or to pass to `FORGET`, as far as their names are known.
         absent: Vec<String>,
     },
-    /// The turn of a caller of `try_track` did not come within `home_wait`.
+    /// The leader has not answered a call of `try_track` within `home_wait`.
     #[error(
-        "the request for a seat was not decided in time, and took no seat; the leader \
-         is paused, overloaded or unreachable; try again"
+        "the request for a seat was not decided in time, and took no seat; the leader is being \
+         elected, or is paused, overloaded or unreachable; try again"
     )]
     SeatNotDecided,
     /// This node lacks the cluster's data. An asynchronous call has waited for `home_wait`.

@@ -308,9 +308,7 @@ pub const PUT_COPY_REQUEST: &str = "headcount:copies:1:put";
 /// record, or empty.
 pub const GET_COPY_REQUEST: &str = "headcount:copies:1:get";
 
-// Names of locks and of durable rooms
-/// Followed by a roster's name.
-pub const ADMISSION_LOCK_PREFIX: &str = "headcount:seats:1:";
+// Names of durable rooms
 /// Begins the name in a claim of release 0.1.3 while its room is migrated.
 pub const MIGRATING_PREFIX: &str = "headcount:migrating:";
 

@@ -162,6 +162,7 @@ pub fn await_ended(
             let reason = match guard.ended().await {
                 DisconnectReason::Requested => "requested",
                 DisconnectReason::Replaced => "replaced",
+                DisconnectReason::SeatLost => "seatLost",
                 _ => "nodeStopped",
             };
             Ok(ReturnValue::Text(reason.to_owned()))

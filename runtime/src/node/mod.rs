@@ -59,7 +59,7 @@ use crate::config::Config;
 use crate::data::{Counter, Hash, Key, Set};
 use crate::json::Codec;
 use crate::persistence::{DiskHandle, SyncTimes};
-use crate::roster::{Admission, ClusterAdmission, Roster, RosterServices};
+use crate::roster::{Admission, Roster, RosterServices};
 
 #[doc(inline)]
 pub use headcount_cluster::{
@@ -135,7 +135,7 @@ pub struct Node {
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) services: Arc<NodeServices>,
     pub(crate) codec: Arc<Codec>,
-    pub(crate) admission: Arc<ClusterAdmission>,
+    pub(crate) admission: Admission,
     pub(crate) rosters: Arc<RosterServices>,
     pub(crate) client_budget: Arc<ClientBudget>,
     pub(crate) member_cache: Arc<MembershipCache>,
@@ -180,7 +180,7 @@ impl Node {
     }
 
     pub(crate) fn roster_on<M>(&self, presence: AnyPresence, name: &str) -> Roster<M> {
-        let admission = Admission::Cluster(Arc::clone(&self.admission));
+        let admission = self.admission.clone();
         Roster::new(presence, admission, &self.rosters, &self.codec, name)
     }
 

@@ -27,6 +27,7 @@ pub struct Guard<M> {
 impl<M> Guard<M> {
     pub(super) fn new(
         connection: Connection,
+        is_seat: bool,
         services: &Arc<RosterServices>,
         codec: &Arc<Codec>,
     ) -> Self {
@@ -37,6 +38,9 @@ impl<M> Guard<M> {
         let order = services.kick_order(&connection.roster, &connection.player);
         if order >= Some(connection.time) {
             (services.logins).evict(&connection, DisconnectReason::Requested);
+        }
+        if is_seat {
+            services.check_seat(&connection);
         }
         Self {
             connection,
@@ -58,6 +62,7 @@ impl<M> Guard<M> {
     /// |---|---|---|
     /// | `Requested` | [`kick`](super::Roster::kick) | not reconnect |
     /// | `Replaced` | a later login, if the roster is [`exclusive`](super::Roster::exclusive) | not reconnect |
+    /// | `SeatLost` | its [seat](super::Roster::try_track) was given away while this node was Down | choose another room, or ask again later |
     /// | `NodeStopped` | this node is leaving or has stopped | reconnect to another server |
     pub async fn ended(&self) -> DisconnectReason {
         tokio::select! {
@@ -113,7 +118,7 @@ impl<M: Serialize> Guard<M> {
     ///
     /// # Errors
     /// Those of [`Roster::track`](super::Roster::track), and [`Error::Closed`](crate::Error::Closed) after
-    /// a kick or a later login has ended the session. A failed update is not retried.
+    /// a kick, a later login or the loss of its seat has ended the session. A failed update is not retried.
     pub async fn update(&self, meta: &M) -> Result<()> {
         let meta = self.codec.encode(&self.connection.roster, meta)?;
         if self.connection.has_simulated_outages {

@@ -24,6 +24,7 @@ pub(super) struct Options {
 /// A login whose session has not reached its caller.
 pub(super) struct PendingLogin {
     pub(super) login: Login,
+    is_seat: bool,
     /// Where an exclusive login finds its player's other sessions.
     exclusive_in: Option<Box<LocalTopic>>,
 }
@@ -61,7 +62,11 @@ impl<M> Roster<M> {
         meta: Vec<u8>,
         limit: usize,
     ) -> Result<Option<WrittenLogin>> {
-        let pending = self.begin_login(key).await?;
+        let pending = PendingLogin {
+            is_seat: true,
+            ..self.begin_login(key).await?
+        };
+        self.services.follow_lost_seats();
         let login = pending.login;
         let admit =
             |meta: Vec<u8>| (self.admission).admit(self.name(), key, meta.into(), limit, login);
@@ -94,6 +99,7 @@ impl<M> Roster<M> {
         let time = self.time_after(key, &listed);
         Ok(PendingLogin {
             login: Login { time, options },
+            is_seat: false,
             exclusive_in,
         })
     }
@@ -112,6 +118,7 @@ impl<M> Roster<M> {
         key: &str,
         PendingLogin {
             login,
+            is_seat,
             exclusive_in,
         }: PendingLogin,
         mut tracked: Tracked,
@@ -133,7 +140,7 @@ impl<M> Roster<M> {
             has_simulated_outages: self.presence.has_simulated_outages(),
             ended: SetOnce::new(),
         };
-        let guard = Guard::new(connection, services, &self.decoding.codec);
+        let guard = Guard::new(connection, is_seat, services, &self.decoding.codec);
         if let Some(local) = exclusive_in {
             services.add_exclusive(roster, &local, key.as_bytes());
         }

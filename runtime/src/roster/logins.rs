@@ -79,7 +79,19 @@ impl Logins {
         found.filter(is_match).cloned().collect()
     }
 
-    /// Ends a session for a kick or a later login, and then notifies its guard.
+    pub(super) fn get(
+        &self,
+        roster: &[u8],
+        player: &[u8],
+        reference: PresenceRef,
+    ) -> Option<Arc<Connection>> {
+        let (all, time) = (self.connections.lock(), reference.login()?.time);
+        let of_player = all.get(&hash(roster, player))?;
+        let index = of_player.binary_search_by_key(&time, |it| it.time).ok()?;
+        Some(Arc::clone(&of_player[index]))
+    }
+
+    /// Ends a session for a kick, a later login or a lost seat, and then notifies its guard.
     pub(super) fn evict(&self, connection: &Connection, reason: DisconnectReason) {
         connection.tracked.finish(match reason {
             DisconnectReason::Replaced => Ending::Replaced,

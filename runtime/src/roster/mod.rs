@@ -39,6 +39,7 @@ mod guard;
 mod kicks;
 mod login;
 mod logins;
+mod lost_seats;
 mod offline;
 mod recording;
 mod results;
@@ -59,9 +60,9 @@ use headcount_presence::{Error, Presence as _, Present, Result, Tracking as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub(crate) use self::admission::Admission;
 #[cfg(feature = "redis")]
 pub(crate) use self::admission::RedisAdmission;
-pub(crate) use self::admission::{Admission, ClusterAdmission};
 pub use self::guard::Guard;
 use self::login::Options;
 pub use self::offline::{OfflineEvent, OfflineEvents};
@@ -135,8 +136,8 @@ impl<M> Roster<M> {
     /// logs in through a handle with a window. If its server returns, it is connected again.
     ///
     /// After the loss of a server, the window counts from its detection, and is rounded up to whole
-    /// seconds. A server that returns after the window still restores its sessions, which can overfill a
-    /// room.
+    /// seconds. A server that returns after the window still restores its sessions, except
+    /// [seats that were given away](Self::try_track).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -276,18 +277,21 @@ impl<M> Roster<M> {
     }
 
     /// Like [`track`](Self::track), but returns `None` if the roster already has `limit` other
-    /// players. A player's further sessions take no seat. Each server decides its callers' requests
-    /// in order and in batches, so thousands can call at once.
+    /// players. A player's further sessions take no seat. Each server's requests are decided in order,
+    /// and thousands can call at once. Sessions of `track` count, and can fill a roster beyond `limit`.
     ///
-    /// The limit is checked only on admission. A roster can exceed it after a partition, after a
-    /// server was paused until its players were removed, or through `track`. It then admits no new
-    /// player, and evicts nobody. In a cluster, it then also refuses a further session of a player
-    /// who has none on this node.
+    /// In a cluster, the leader decides in memory. That takes one round trip, or two after five seconds
+    /// without a request. A call waits during an election. If there can be no leader, it fails at once,
+    /// unless the player already has a seat on this node, connected or away.
     ///
-    /// In a cluster, nodes take turns through a lock, and decide up to 1,024 requests in each turn.
-    /// Admissions wait for the failover of the lock's home node, and for the lease of a server that
-    /// crashes or is paused with the lock. On Redis, one script decides up to 128 requests, and
-    /// reads the whole roster once if it has `limit` sessions or more.
+    /// The seats of a server that is paused or cut off are free once it is Down and their reconnect
+    /// window has ended. When it returns, it checks them before other servers list them again. Those above
+    /// their `limit` end, the latest logins first, and [`Guard::ended`] returns `SeatLost`. A server that
+    /// the leader has not marked Down loses no seat.
+    ///
+    /// On Redis, one script decides up to 128 requests, and reads the whole roster once if it has `limit`
+    /// sessions or more. A server that returns after its players were removed can overfill a roster,
+    /// which then admits no new player, and evicts nobody.
     ///
     /// A future that is no longer polled delays nobody, but may hold its seat. Dropping it withdraws
     /// the request or frees the seat.
@@ -312,8 +316,8 @@ impl<M> Roster<M> {
     /// ```
     ///
     /// # Errors
-    /// Those of `track`, and [`Error::TryAgain`] if this caller's turn did not come within
-    /// `home_wait`. While Redis is unreachable, a call can wait for the `command_timeout` of the batch
+    /// Those of `track`, and [`Error::TryAgain`] if there can be no leader, or if it has not answered
+    /// within `home_wait`. While Redis is unreachable, a call can wait for the `command_timeout` of the batch
     /// before it, and then for its own. After an error, nothing remains tracked.
     pub async fn try_track(
         &self,

@@ -1,8 +1,8 @@
-//! What a node's rosters share: its guards, and the tasks behind kicks, exclusive logins and offline
-//! events. A task starts with the first call that needs it.
+//! What a node's rosters share: its guards, and the tasks behind kicks, exclusive logins, lost seats
+//! and offline events. A task starts with the first call that needs it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -30,6 +30,7 @@ pub(crate) struct RosterServices {
     pub(super) logins: Logins,
     pub(super) kicks: KickOrders,
     pub(super) exclusive: ExclusiveRosters,
+    pub(super) lost_seats_task: OnceLock<()>,
     pub(crate) unhandled_marks: UnhandledMarks,
     /// It is cancelled when the node begins to leave, or stops.
     pub(super) leaving: CancellationToken,
@@ -53,6 +54,7 @@ impl RosterServices {
             logins: Logins::default(),
             kicks: KickOrders::default(),
             exclusive: ExclusiveRosters::default(),
+            lost_seats_task: OnceLock::new(),
             unhandled_marks: UnhandledMarks::default(),
             leaving: stopped.child_token(),
             stopped,

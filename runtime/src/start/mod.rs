@@ -50,7 +50,7 @@ use crate::node::{Control, MembershipCache, Node, NodeBuilder, NodeError, StopRe
 use crate::persistence::{
     ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
 };
-use crate::roster::{ClusterAdmission, RosterServices};
+use crate::roster::{Admission, RosterServices};
 use headcount_game::services::{NodeServices, Threads};
 use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{ClusterTransport, Dispatcher};
@@ -325,12 +325,11 @@ async fn run(
     let _writing_copies = start_services(&services, &me, copies);
     let stopping = CancellationToken::new();
     let node_thread = Spawner::on_this_thread(stopping.clone());
-    let rosters = start_roster_tasks(&me, &presence, node_thread.clone(), stopping.clone());
-    let admission = Arc::new(ClusterAdmission::new(
+    let rosters = start_roster_tasks(&me, &presence, node_thread, stopping.clone());
+    let admission = Admission::Cluster {
         presence,
-        &services.leases,
-        node_thread,
-    ));
+        stopped: stopping.clone(),
+    };
     let _admitting = stopping.drop_guard();
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {

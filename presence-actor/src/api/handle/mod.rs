@@ -187,7 +187,7 @@ impl ClusterPresence {
     }
 
     #[inline]
-    fn begin_state_write<R>(
+    pub(crate) fn begin_state_write<R>(
         &self,
         write: impl FnOnce(&mut State, Owner, WallMs) -> Result<R>,
     ) -> Result<PendingWrite<R>> {

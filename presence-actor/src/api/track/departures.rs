@@ -172,6 +172,7 @@ impl Location {
     pub(super) fn remove(&self, state: &mut State, now: WallMs) {
         drop(state.replica.hdel(&self.hash_key, &[&self.field], now));
         drop(state.replica.hdel(DEADLINES_KEY, &[&self.record()], now));
+        state.release_seat(self.reference());
     }
 
     /// Ends a session that is away. Its player has been absent since it was last connected.

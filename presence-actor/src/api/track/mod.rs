@@ -13,6 +13,7 @@
 //!
 //! Rosters decide how a session ends (`departures`): it may `linger`, leave one of the `marks` for
 //! offline events, or be ended by `kicks`. Their tasks find the changed players with a `field_watch`.
+//! The leader grants their `seats`.
 
 mod backlog;
 mod changes;
@@ -29,6 +30,7 @@ mod marks;
 mod player_changes;
 mod player_stream;
 mod queries;
+mod seats;
 pub(crate) mod sessions;
 mod tracked;
 mod tracking;
@@ -47,6 +49,8 @@ pub use self::marks::{MarkedPlayer, MarkedRoster};
 pub use self::player_changes::PlayerChanges;
 #[doc(hidden)] // for rosters
 pub use self::player_stream::{AllPlayers, FollowedPlayers, LocalTopic, Source};
+#[doc(hidden)] // for rosters
+pub use self::seats::LostSeat;
 pub use self::tracked::{Tracked, TrackedEntry};
 pub use self::tracking::Tracking;
 pub use crate::replica::presences::{

@@ -58,6 +58,8 @@ struct ReplicaEntry {
     location: Location,
     /// Whether a leave would make it linger, or write its end mark.
     is_registered: bool,
+    /// Whether the core holds it as a seat, which it can lose.
+    is_seat: bool,
     /// It changes only under the state lock.
     is_finished: AtomicBool,
     /// Whether a simulator records its changes.
@@ -103,19 +105,24 @@ impl Tracked {
         let (reference, field) = (written.value.0, std::mem::take(&mut written.value.1));
         // From here on the guard removes the entry, also when the confirmation fails or the caller
         // drops this future.
-        let entry = Entry::Replica(ReplicaEntry {
-            presence: presence.clone(),
-            location: Location {
-                hash_key: Vec::from(hash_key).into(),
-                field: Vec::from(field).into(),
-            },
-            is_registered: false,
-            is_finished: AtomicBool::new(false),
-            is_recorded: false,
-        });
+        let location = Location {
+            hash_key: Vec::from(hash_key).into(),
+            field: Vec::from(field).into(),
+        };
+        let entry = Entry::Replica(ReplicaEntry::new(presence, location, false));
         let tracked = Self { reference, entry };
         presence.confirm(Ok(written)).await?;
         Ok(tracked)
+    }
+
+    /// The guard of a seat whose session the core has written.
+    pub(super) fn of_seat(
+        presence: &ClusterPresence,
+        reference: PresenceRef,
+        location: Location,
+    ) -> Self {
+        let entry = Entry::Replica(ReplicaEntry::new(presence, location, true));
+        Self { reference, entry }
     }
 
     #[doc(hidden)] // for the Redis backend
@@ -232,6 +239,17 @@ impl Tracked {
 }
 
 impl ReplicaEntry {
+    fn new(presence: &ClusterPresence, location: Location, is_seat: bool) -> Self {
+        Self {
+            presence: presence.clone(),
+            location,
+            is_registered: false,
+            is_seat,
+            is_finished: AtomicBool::new(false),
+            is_recorded: false,
+        }
+    }
+
     fn write<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
         let shared = self.presence.shared();
         shared.loop_priority.call(|| shared.write(write))
@@ -273,14 +291,17 @@ impl ReplicaEntry {
             let linger = self.is_registered.then(|| lingering.unregister(reference));
             let outcome = match linger {
                 // A leave has already made it linger.
-                Some(None) => Outcome::Missing,
-                Some(Some(linger)) => self.location.depart(state, ending, linger, now)?,
-                None => self.location.depart(state, ending, Duration::ZERO, now)?,
+                Some(None) => Ok(Outcome::Missing),
+                Some(Some(linger)) => self.location.depart(state, ending, linger, now),
+                None => self.location.depart(state, ending, Duration::ZERO, now),
             };
+            if self.is_seat && outcome != Ok(Outcome::Away) {
+                state.release_seat(reference);
+            }
             if ending == Ending::Ended && SessionOptions::of(reference).lingers {
                 self.remove_abandoned(state, now);
             }
-            Ok::<_, Error>((outcome, linger.flatten().unwrap_or_default()))
+            Ok::<_, Error>((outcome?, linger.flatten().unwrap_or_default()))
         })?;
         let action = match outcome {
             Outcome::Away => {
@@ -297,9 +318,10 @@ impl ReplicaEntry {
     }
 
     fn write_meta(&self, reference: PresenceRef, meta: &impl Arg) -> Result<PendingWrite<usize>> {
-        let written = self.presence.begin_write(|replica, owner, now| {
+        let written = self.presence.begin_state_write(|state, owner, now| {
             // This write would connect the session again.
             if self.is_finished.load(Ordering::Relaxed)
+                || self.is_seat && !state.holds_seat(reference)
                 || self.is_registered && self.presence.shared().lingering.has_taken(reference)
             {
                 return Err(Error::Closed);
@@ -308,7 +330,9 @@ impl ReplicaEntry {
                 .login()
                 .map_or(ephemeral_owner(owner), Login::owner);
             let pair: [&[u8]; 2] = [&self.location.field, &meta.arg_bytes()];
-            replica.hset(owner, &self.location.hash_key, &pair, now)
+            state
+                .replica
+                .hset(owner, &self.location.hash_key, &pair, now)
         });
         if self.is_recorded && written.is_ok() {
             self.record("update", Some(&meta.arg_bytes()));

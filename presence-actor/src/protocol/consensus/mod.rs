@@ -18,11 +18,13 @@
 //! - `generation`: the start of Raft, and its recovery; `succession`: which side may recover
 //! - `recovery`: what leases and actors must know of a new generation
 //! - `departures`: graceful leaves of voters; `losses`: voters that have exited or are silent
+//! - `lease`: the leader's lease, for seats
 //! - `quorum`: what is missing when there can be no leader
 
 mod departures;
 mod election;
 mod generation;
+mod lease;
 mod losses;
 mod quorum;
 mod raft;
@@ -42,6 +44,7 @@ use headcount_cluster::{NodeId, Origin, WallMs};
 
 use self::departures::Departures;
 use self::election::Election;
+pub(crate) use self::lease::{LeaderLease, LeaseTime, RemovedNodes, Ticket};
 use self::losses::Losses;
 pub use self::quorum::{ForgetError, Remedy, Shortfall, Voters};
 use self::raft::Raft;

@@ -57,6 +57,7 @@ impl State {
         };
         let restored_at = self.restored_at();
         let files = self.begin_file_reports(member.origin());
+        let seats = self.seats_in_use();
         let peer = self.peers.get_or_add(member);
         peer.broken_links += u32::from(is_replaced || peer.interrupted_at.is_some());
         peer.open_link();
@@ -66,8 +67,8 @@ impl State {
             if let Some(at) = restored_at {
                 outbox.send(&Frame::Restored { at });
             }
-            if let Some(files) = &files {
-                outbox.send(files);
+            for frame in files.iter().chain(&seats) {
+                outbox.send(frame);
             }
             outbox.send(&Frame::Hello {
                 known,

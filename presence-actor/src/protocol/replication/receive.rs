@@ -204,6 +204,7 @@ impl State {
             Frame::CancelWait { number } => self.remove_waiter(from, number, now),
             Frame::Offer { number, key } => self.handle_offer(from, number, key),
             Frame::Status(status) => self.handle_status(from, *status),
+            Frame::Seats(message) => self.handle_seat_message(from, *message, now),
             Frame::LeaveAck => self.handle_leave_ack(from),
             Frame::Raft {
                 generation,

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{self, Unbounded};
 
+use super::reservations::Reservations;
 use super::types::PresenceRef;
 use crate::collections::blob::Blob;
 use crate::collections::small_map::SmallMap;
@@ -24,6 +25,8 @@ pub(crate) struct PresenceIndex {
     by_key: BTreeSet<(Blob, Blob)>,
     /// The sessions that a login ends, by topic. It visits only these, however many its player has.
     abandoned: BTreeSet<(Blob, Session)>,
+    /// Only the leader has any. They last for a round trip, and are not accounted.
+    reservations: Reservations,
     bytes: usize,
 }
 
@@ -56,6 +59,7 @@ impl PresenceIndex {
         let key = entry.stored_key(key).cloned().unwrap_or_else(|| {
             let key = Blob::from(key);
             entry.players += 1;
+            self.reservations.set_listed(topic, &key, true);
             self.bytes += PLAYER_BYTES + Blob::heap_bytes(key.len());
             self.by_key.insert((key.clone(), name));
             key
@@ -78,6 +82,7 @@ impl PresenceIndex {
         self.bytes -= SESSION_BYTES;
         if entry.stored_key(key).is_none() {
             entry.players -= 1;
+            self.reservations.set_listed(topic, key, false);
             self.bytes -= PLAYER_BYTES + Blob::heap_bytes(key.len());
             self.by_key.remove(&(session.0, name.clone()));
         }
@@ -108,6 +113,37 @@ impl PresenceIndex {
         let range = bound(PresenceRef::MIN)..=bound(PresenceRef::MAX);
         let sessions = work::counted(self.abandoned.range(range));
         sessions.map(|(_, (_, reference))| *reference).collect()
+    }
+
+    /// Counts a player in a topic, with or without a session, until the reservation ends.
+    pub(crate) fn reserve(&mut self, topic: &Blob, key: &Blob) {
+        self.reservations.add(topic, key, self.lists(topic, key));
+    }
+
+    pub(crate) fn end_reservation(&mut self, topic: &[u8], key: &[u8]) {
+        self.reservations.remove(topic, key, self.lists(topic, key));
+    }
+
+    pub(crate) fn clear_reservations(&mut self) {
+        self.reservations = Reservations::default();
+    }
+
+    pub(crate) fn is_reserved(&self, topic: &[u8], key: &[u8]) -> bool {
+        self.reservations.contains(topic, key)
+    }
+
+    pub(crate) fn reserved_players(&self, topic: &[u8]) -> impl Iterator<Item = &Blob> + use<'_> {
+        self.reservations.players(topic)
+    }
+
+    /// How many players other than this one have a session or a reservation in a topic.
+    pub(crate) fn other_players(&self, topic: &[u8], key: &[u8]) -> usize {
+        let is_counted = self.lists(topic, key) || self.is_reserved(topic, key);
+        self.occupancy(topic).players + self.reservations.unlisted(topic) - usize::from(is_counted)
+    }
+
+    fn lists(&self, topic: &[u8], key: &[u8]) -> bool {
+        (self.topic(topic)).is_some_and(|it| it.stored_key(key).is_some())
     }
 
     /// The accounted memory.

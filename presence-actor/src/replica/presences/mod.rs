@@ -11,6 +11,7 @@ pub(crate) mod keys;
 pub(crate) mod login;
 pub(crate) mod mark;
 mod query_results;
+mod reservations;
 mod topic_copy;
 mod types;
 

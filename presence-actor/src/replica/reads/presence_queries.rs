@@ -61,6 +61,18 @@ impl Replica {
         }))
     }
 
+    /// The index, once it is built.
+    pub(crate) fn presence_index(&self) -> Option<&PresenceIndex> {
+        let indexer = self.presence_indexer.as_ref().filter(|it| it.is_built());
+        indexer.map(|it| &it.index)
+    }
+
+    /// The same, for its reservations.
+    pub(crate) fn presence_index_mut(&mut self) -> Option<&mut PresenceIndex> {
+        let indexer = self.presence_indexer.as_mut().filter(|it| it.is_built());
+        indexer.map(|it| &mut it.index)
+    }
+
     /// Starts or continues the build, and visits about `budget` keys and fields.
     pub(crate) fn build_presence_index(&mut self, mut budget: usize, now: WallMs) {
         self.keyspace.watches.presences.start_indexing();

@@ -170,8 +170,11 @@ export class Roster<Meta = unknown> {
 
   /**
    * Like `track`, but resolves with `null` if the roster already has `limit` other players. A player's further sessions
-   * take no seat. Servers take turns, and each admits its waiting callers together, so thousands can call at once. A
-   * call rejects with `TRYAGAIN` if its turn has not come within `homeWait`.
+   * take no seat. Thousands can call at once.
+   *
+   * In a cluster, the leader decides. A call rejects with `TRYAGAIN` if that has not answered within `homeWait`, and at
+   * once if there can be no leader, unless the player already has a seat on this node. If a seat is given away while
+   * this node is paused or cut off, its `ended` resolves with `"seatLost"` when the node returns.
    */
   async tryTrack(
     key: string,

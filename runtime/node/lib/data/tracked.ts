@@ -14,10 +14,11 @@ export interface Tracked<Meta = Data> extends Ending {
 /** A session in a roster, which is connected until `end` is called, its `signal` aborts, or something else ends it. */
 export interface RosterGuard<Meta> extends Tracked<Meta> {
   /**
-   * Resolves when a `kick` or a later exclusive login has ended the session, or when this node leaves or stops. Close the
-   * player's connection then. It does not resolve after `end` or an abort.
+   * Resolves when a `kick` or a later exclusive login has ended the session, when its seat was given away while this node
+   * was paused or cut off, or when this node leaves or stops. Close the player's connection then. It
+   * does not resolve after `end` or an abort.
    */
-  readonly ended: Promise<"requested" | "replaced" | "nodeStopped">;
+  readonly ended: Promise<"requested" | "replaced" | "seatLost" | "nodeStopped">;
 }
 
 type EndReason = Awaited<RosterGuard<unknown>["ended"]>;

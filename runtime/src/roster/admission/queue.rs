@@ -1,4 +1,4 @@
-//! A node's queues of requests for seats.
+//! A node's queues of requests for seats on Redis.
 //!
 //! A roster has a queue exactly while a task serves it, so no request is left without an answer.
 
@@ -25,7 +25,6 @@ struct Waiting {
     last_ticket: u64,
 }
 
-#[derive(Clone)]
 pub(super) struct Request {
     pub(super) key: Arc<str>,
     pub(super) meta: Bytes,
@@ -35,7 +34,7 @@ pub(super) struct Request {
 
 pub(super) struct Waiter {
     pub(super) request: Request,
-    pub(super) since: Instant,
+    since: Instant,
     caller: oneshot::Sender<Decision>,
 }
 
@@ -124,30 +123,11 @@ impl Queue {
         condition(oldest.get()).then(|| oldest.remove())
     }
 
-    pub(super) fn remove(&self, ticket: u64) -> Option<Waiter> {
-        self.waiting.lock().remove(&self.roster, ticket)
-    }
-
     /// Fails the requests that were queued at or before `cutoff`.
     pub(super) fn fail_until(&self, cutoff: Instant, error: &Error) {
         while let Some(waiter) = self.pop_if(|it| it.since <= cutoff) {
             waiter.answer(Err(error.clone()));
         }
-    }
-
-    pub(super) fn newest_ticket(&self) -> Option<u64> {
-        let waiting = self.waiting.lock();
-        Some(*waiting.rosters.get(&self.roster)?.last_key_value()?.0)
-    }
-
-    /// The tickets and requests whose limit this many players reach.
-    pub(super) fn at_limit(&self, players: usize) -> Vec<(u64, Request)> {
-        let waiting = self.waiting.lock();
-        let waiters = waiting.rosters.get(&self.roster).into_iter().flatten();
-        waiters
-            .filter(|(_, it)| it.request.limit <= players)
-            .map(|(ticket, it)| (*ticket, it.request.clone()))
-            .collect()
     }
 }
 
