@@ -244,7 +244,9 @@ long_npm() {
 long_worlds() {
     step "simulated clusters: twenty seeds of each scenario, and ten thousand tickets" env HEADCOUNT_SIMULATION_SEEDS=0..20 \
         cargo test "${optimised_flags[@]}" --no-fail-fast --test simulated --test worlds -- --include-ignored \
-        --skip a_history_is_printed --skip exploration:: --skip whole_game:: --skip deployments::no_start
+        --skip a_history_is_printed --skip exploration:: --skip whole_game:: --skip deployments::no_start --skip grants::nothing_is
+    step "nothing is granted twice, and calls resume, in 1,000 seeds" env HEADCOUNT_SIMULATION_SEEDS=0..1000 \
+        cargo test "${optimised_flags[@]}" --test worlds grants::nothing_is
     step "starts, deploys and typos lose and mix nothing in 300 seeds" env HEADCOUNT_SIMULATION_SEEDS=0..300 \
         cargo test "${optimised_flags[@]}" --test worlds deployments::no_start
     step "a correct server passes 300 seeds" env HEADCOUNT_SIMULATION_SEEDS=0..300 \

@@ -7,6 +7,7 @@
 mod actors;
 mod deployments;
 mod exploration;
+mod grants;
 mod healing;
 mod matchmaking;
 mod membership;
