@@ -61,6 +61,16 @@ pub(super) async fn eventually<T>(
     }
 }
 
+/// Judges the replies of the two sides of a partition to an atomic command. An error is its text.
+pub(super) fn judge_claims(replies: &[Result<String, String>]) -> Verdict {
+    let difference = format!("the two sides reply to an atomic command with {replies:?}");
+    match replies {
+        [Ok(_), Ok(_)] => Verdict::Violated(difference),
+        [Ok(_), Err(error)] | [Err(error), Ok(_)] if error.contains("TRYAGAIN") => Verdict::Holds,
+        _ => Verdict::Pending(difference),
+    }
+}
+
 /// The game's data, as one node shows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct View {
@@ -243,5 +253,16 @@ mod tests {
             poll_until(u32::MAX).await.unwrap_err().to_string(),
             "a check failed: after 120s, b is behind"
         );
+    }
+
+    #[test]
+    fn exactly_one_side_must_execute_an_atomic_command() {
+        let granted = || Ok("OK".to_owned());
+        let refused = || Err("(error) TRYAGAIN".to_owned());
+        assert_eq!(judge_claims(&[refused(), granted()]), Verdict::Holds);
+        let neither = judge_claims(&[refused(), refused()]);
+        assert!(matches!(neither, Verdict::Pending(_)));
+        let both = judge_claims(&[granted(), granted()]);
+        assert!(matches!(both, Verdict::Violated(_)));
     }
 }

@@ -10,7 +10,7 @@ use indicatif::HumanCount;
 use tokio::time::Instant;
 
 use super::DemoError;
-use super::checks::{Verdict, View, judge_survivors};
+use super::checks::{Verdict, View, eventually, judge_claims, judge_survivors};
 use super::cluster::DemoCluster;
 use super::narrator::{Narrator, node_list};
 use super::process::Launcher;
@@ -188,7 +188,36 @@ impl Scenario<'_> {
         narrator
             .verified("both sides accept writes, and each sees only its own")
             .await;
+        self.compete().await?;
         Ok(message)
+    }
+
+    /// Both sides claim the same key, which only the one with the leader can grant.
+    async fn compete(&mut self) -> Result<(), DemoError> {
+        let rivals = [0, self.last];
+        let command = |node: usize| format!("SET crown {} NX", PLAYERS[node]);
+        let claim = async || {
+            let mut replies = Vec::new();
+            for node in rivals {
+                replies.push(match self.cluster.nodes[node].ask(&command(node)).await {
+                    Ok(lines) => Ok(lines.concat()),
+                    Err(DemoError::UnexpectedReply { reply, .. }) => Err(reply),
+                    Err(error) => return Err(error),
+                });
+            }
+            Ok(replies)
+        };
+        let replies = eventually(claim, |replies| vec![judge_claims(replies)]).await?;
+        for (node, reply) in rivals.into_iter().zip(replies) {
+            let reply = reply.unwrap_or_else(|_| "TRYAGAIN: this side has no leader".to_owned());
+            (self.narrator)
+                .command(self.name(node), &command(node), &reply)
+                .await;
+        }
+        self.narrator
+            .verified("only one side executes atomic commands, so nothing is granted twice")
+            .await;
+        Ok(())
     }
 
     /// Returns the merged view.
