@@ -5,7 +5,7 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use headcount::{ClusterPresence, HomeRequires, Presence as _};
+use headcount::{ClusterPresence, Presence as _};
 use headcount_simulations::net::{TcpListener, TcpStream};
 use headcount_simulations::{Client, Server, ServerResult, Simulation, with_state};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -13,24 +13,18 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 const RUNS: u64 = 5;
 
 fn main() {
-    for home_requires in [HomeRequires::Any, HomeRequires::Majority] {
-        for tick in [5, 20].map(Duration::from_millis) {
-            let mut times: Vec<Duration> = (0..RUNS)
-                .map(|seed| run(seed, home_requires, tick))
-                .collect();
-            times.sort();
-            println!(
-                "{home_requires:?}, tick {tick:?}: median {:.2?} of {times:.2?}",
-                times[times.len() / 2]
-            );
-        }
+    for tick in [5, 20].map(Duration::from_millis) {
+        let mut times: Vec<Duration> = (0..RUNS).map(|seed| run(seed, tick)).collect();
+        times.sort();
+        println!(
+            "tick {tick:?}: median {:.2?} of {times:.2?}",
+            times[times.len() / 2]
+        );
     }
 }
 
-fn run(seed: u64, home_requires: HomeRequires, tick: Duration) -> Duration {
-    let simulation = Simulation::new(seed)
-        .tick(tick)
-        .configure(|config| config.home_requires = home_requires);
+fn run(seed: u64, tick: Duration) -> Duration {
+    let simulation = Simulation::new(seed).tick(tick);
     simulation.node(serve).clients(10, request).run(|world| {
         world.start_all();
         let started_at = Instant::now();

@@ -91,7 +91,7 @@ pub(crate) fn for_plan(plan: &Plan) -> Vec<(Knob, usize)> {
     for (knob, min, max) in RANGES {
         let mut rng = stream("knobs").fork(knob as u64);
         if rng.percent(share) {
-            // In the end all nodes call one home node at once, and none of those calls may be
+            // In the end all nodes call the leader at once, and none of those calls may be
             // refused.
             let floor = if knob == Knob::ParkedCommands {
                 plan.nodes

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use super::SeededRng;
 use crate::shared::bandwidth;
-use crate::shared::plan::{ClientRequest, Event, Fault, HandleKind, Plan, Settings, Step};
+use crate::shared::plan::{
+    ClientRequest, Event, Fault, HandleKind, HomeRequires, Plan, Settings, Step,
+};
 
 /// A plan under construction.
 #[derive(Debug)]
@@ -53,6 +55,13 @@ impl PlanBuilder {
     /// The bytes per second of the last machine, in the scenarios that limit it.
     pub(crate) fn bandwidth(&self) -> u64 {
         bandwidth::of_seed(self.seed, self.nodes)
+    }
+
+    /// Sets `home_requires = "any"` in a quarter of the plans.
+    pub(crate) fn vary_home_requires(&mut self) {
+        if !self.rng.percent(75) {
+            self.settings.home_requires = HomeRequires::Any;
+        }
     }
 
     /// Adds a fault, or the end of one.

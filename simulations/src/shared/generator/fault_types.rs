@@ -23,7 +23,7 @@ const LONG_OUTAGE_STORM: Duration = Duration::from_secs(70);
 /// A type of fault or operation, for [`Exploration::faults`](crate::Exploration::faults).
 ///
 /// Crashes and graceful stops affect only a minority of the servers at once, or a single server if
-/// there are fewer than three. With `home_requires = "any"` and no disks, an isolated server is
+/// there are fewer than three. Without disks, an isolated server is
 /// spared, because only it has its writes. Each step of a deploy waits until all servers are ready,
 /// and named `voters` keep their names. A fault of a client or a service affects one of them, for up
 /// to 20 s.

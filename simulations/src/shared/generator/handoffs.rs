@@ -65,7 +65,7 @@ impl PlanBuilder {
 }
 
 impl Turn {
-    /// Writes the data, directly or through its home node. Returns a time by which that has
+    /// Writes the data, directly or through the leader. Returns a time by which that has
     /// probably completed.
     fn write(&self, builder: &mut PlanBuilder, at: u64) -> u64 {
         let key = format!("guarded:{}", self.number);

@@ -23,8 +23,8 @@ pub enum Activity {
     Expiries,
     /// Pushes and pops, including blocking pops.
     Queues,
-    /// Atomic commands: `SET NX`, `GETSET` and increments on the home node.
-    Homes,
+    /// Atomic commands: `SET NX`, `GETSET` and increments on the leader.
+    Atomic,
     /// Subscriptions and messages.
     Topics,
     /// Subscribers that stop reading for a while.
@@ -45,7 +45,7 @@ impl Activity {
         Self::Clashes,
         Self::Expiries,
         Self::Queues,
-        Self::Homes,
+        Self::Atomic,
         Self::Topics,
         Self::Dawdling,
         Self::Acknowledged,
@@ -185,7 +185,7 @@ impl RequestGenerator<'_> {
                 builder.command(at, client, node, HandleKind::Shared, args);
             }
             Activity::Queues => self.add_queue_command(builder, at, client, node),
-            Activity::Homes => {
+            Activity::Atomic => {
                 let (via, args) = self.atomic_command(client);
                 builder.command(at, client, node, via, args);
             }

@@ -67,7 +67,7 @@ pub(crate) fn keys(command: &Command) -> Vec<Bytes> {
     }
 }
 
-/// Whether a command pops a list element, which runs on the key's home node.
+/// Whether a command pops a list element, which runs on the leader.
 pub(crate) fn is_pop(command: &Command) -> bool {
     matches!(
         command,

@@ -106,4 +106,12 @@ mod tests {
         assert_eq!(plan, serde_json::from_str(&current).unwrap());
         assert!(FaultPlan::from_json(saved).is_ok());
     }
+
+    #[test]
+    fn saved_settings_keep_their_mode_and_mean_any_without_one() {
+        let load = |json: &str| serde_json::from_str::<Settings>(json).unwrap();
+        assert_eq!(load("{}").home_requires, HomeRequires::Any);
+        let saved = serde_json::to_string(&Settings::default()).unwrap();
+        assert_eq!(load(&saved).home_requires, HomeRequires::Majority);
+    }
 }

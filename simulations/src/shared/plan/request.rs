@@ -94,7 +94,7 @@ pub enum HandleKind {
     Node,
     /// Entries are owned by the client's session.
     Session,
-    /// Increments are atomic, and run on the key's home node.
+    /// Increments are atomic, and run on the leader.
     #[serde(alias = "homed")] // in saved plans
     Atomic,
     /// The call returns when one other node has the write.

@@ -13,7 +13,8 @@ pub struct Settings {
     pub grace_ms: u64,
     /// The gossip interval.
     pub gossip_ms: u64,
-    /// Which nodes must agree before a home node executes atomic commands.
+    /// Whether a side without a majority proceeds after 30 s. A saved plan that omits it means `any`.
+    #[serde(default = "HomeRequires::of_saved_plans")]
     pub home_requires: HomeRequires,
     /// The size limit of the operation logs. A low limit makes snapshots frequent.
     pub oplog_bytes: usize,
@@ -43,13 +44,19 @@ pub enum HomeRequires {
     Majority,
 }
 
+impl HomeRequires {
+    fn of_saved_plans() -> Self {
+        Self::Any
+    }
+}
+
 impl Default for Settings {
     fn default() -> Self {
         let config = Config::default();
         Self {
             grace_ms: config.grace.as_millis() as u64,
             gossip_ms: config.gossip_interval.as_millis() as u64,
-            home_requires: HomeRequires::Any,
+            home_requires: HomeRequires::Majority,
             oplog_bytes: config.limits.oplog_bytes,
             // It also limits watchers, and another value would change the run of every seed.
             subscriber_queue: config.limits.watcher_queue,

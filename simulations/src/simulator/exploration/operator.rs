@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use headcount::Node;
 use headcount::membership::{Member, MemberState};
-use headcount::{HomeRequires, Node};
 
 use super::outages::{self, Outage, Outages};
 use crate::shared::plan::{Disruption, Fault};
@@ -306,15 +306,13 @@ impl Operator {
                 world.boot_machine(machine);
             }
         }
-        let needs_leader = world.simulation.config.home_requires == HomeRequires::Majority;
         let is_healthy = |machine: &usize| {
             let node = world.machines[*machine]
                 .node()
                 .filter(|_| is_ready(world, *machine));
             !world.fabric.is_paused(*machine)
                 && node.is_some_and(|it| {
-                    reachable_peers(&it).len() + 1 >= servers.len()
-                        && (!needs_leader || it.leader().is_some())
+                    reachable_peers(&it).len() + 1 >= servers.len() && it.leader().is_some()
                 })
         };
         let are_ready = !is_leaving && servers.iter().all(is_healthy);
@@ -453,8 +451,7 @@ fn hold_only_copies(world: &World, machines: &[usize]) -> bool {
                     .all(|it| is_among_them(it.node.as_str()))
         })
     };
-    config.home_requires == HomeRequires::Any
-        && config.data_dir.is_none()
+    config.data_dir.is_none()
         && machines.len() < servers(world).len()
         && machines.iter().any(is_cut_off)
 }

@@ -325,7 +325,7 @@ impl Silences<'_> {
     }
 }
 
-/// The number of a node's pops that a home node may have executed, but that returned no element.
+/// The number of a node's pops that a leader may have executed, but that returned no element.
 fn pops_in_doubt(history: &History, observed: &NodeSample) -> usize {
     let is_in_doubt = |request: &&RequestRecord| {
         is_pop_in_doubt(request)

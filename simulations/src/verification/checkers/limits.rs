@@ -13,7 +13,7 @@ use headcount_cluster::Origin;
 
 use super::Verdict;
 use crate::shared::plan::commands;
-use crate::shared::plan::{ClientRequest, Fault, HandleKind, HomeRequires};
+use crate::shared::plan::{ClientRequest, Fault, HandleKind};
 use crate::verification::history::{History, NodeSample, RequestRecord};
 
 /// The maximum overhead of storing one command argument as an entry.
@@ -172,9 +172,6 @@ impl<'a> GaugeLimits<'a> {
 
 /// When the origin of each Raft term was first observed.
 fn term_starts(history: &History) -> Vec<u64> {
-    if history.plan.settings.home_requires == HomeRequires::Any {
-        return Vec::new();
-    }
     let mut seen: BTreeSet<_> = history.processes.iter().map(|it| it.origin).collect();
     let mut starts = Vec::new();
     for sample in &history.samples {
@@ -185,7 +182,7 @@ fn term_starts(history: &History) -> Vec<u64> {
 }
 
 fn is_atomic(action: &ClientRequest) -> bool {
-    let uses_home = matches!(
+    let is_atomic_handle = matches!(
         action,
         ClientRequest::Command {
             via: HandleKind::Atomic,
@@ -196,7 +193,7 @@ fn is_atomic(action: &ClientRequest) -> bool {
         return true;
     }
     match commands::parse(action) {
-        Some(Command::Incrby { .. }) => uses_home,
+        Some(Command::Incrby { .. }) => is_atomic_handle,
         Some(Command::Set { nx, .. }) => nx,
         Some(
             Command::Lpop { .. }

@@ -3,15 +3,16 @@
 //!
 //! It checks the requests that `play::final_requests` sends to every node while the cluster is
 //! stable, as G1 requires it to be by then: a write at each acknowledgement level, an atomic
-//! increment, a lock, a pop, a subscription, messages and reads. Subscriptions and home nodes wait
-//! up to two seconds for silent nodes. No node is silent here, so neither may wait.
+//! increment, a lock, a pop, a subscription, messages and reads. Subscriptions wait up to two
+//! seconds for silent nodes. No node is silent here, so they may not wait.
 //!
-//! Legitimate rejections are excluded: commands that need more nodes than remain after permanent
-//! failures, writes that add data when memory is full, and subscriptions beyond their limit.
+//! Legitimate rejections are excluded: commands for which permanent failures have left no leader or
+//! too few nodes, writes that add data when memory is full, and subscriptions beyond their limit.
 
 use headcount::Reply;
 
 use super::Verdict;
+use super::leadership::Leadership;
 use super::stable_periods::Stability;
 use crate::shared::plan::{ClientRequest, HandleKind};
 use crate::verification::history::{History, RequestRecord, Sample};
@@ -33,6 +34,7 @@ pub(super) fn check(history: &History) -> Verdict {
         return verdict;
     };
     let stability = Stability::new(history);
+    let leadership = Leadership::new(&stability);
     // Start at the probes: time advances in ticks, so the plan's last request may run just after
     // faults stop.
     let begin = history.plan.final_requests_at();
@@ -52,7 +54,7 @@ pub(super) fn check(history: &History) -> Verdict {
         if deadline > last.at
             || request.process.is_none()
             || !stability.is_quiet(request.at, deadline)
-            || may_be_rejected(history, request)
+            || may_be_rejected(history, &leadership, request)
         {
             continue;
         }
@@ -72,7 +74,11 @@ pub(super) fn check(history: &History) -> Verdict {
 }
 
 /// Whether a request may legitimately be rejected, or wait for nodes that are not running.
-fn may_be_rejected(history: &History, request: &RequestRecord) -> bool {
+fn may_be_rejected(
+    history: &History,
+    leadership: &Leadership<'_>,
+    request: &RequestRecord,
+) -> bool {
     let latest = history
         .samples
         .iter()
@@ -88,7 +94,7 @@ fn may_be_rejected(history: &History, request: &RequestRecord) -> bool {
             subscribed >= settings.max_subscriptions
         }
         ClientRequest::Command { .. } | ClientRequest::CompareAndSet { .. } => {
-            !history.has_majority(sample)
+            !leadership.is_required(sample.at)
                 || request.holders > running
                 || is_out_of_memory(sample, settings.max_memory_bytes)
         }
@@ -96,7 +102,7 @@ fn may_be_rejected(history: &History, request: &RequestRecord) -> bool {
     }
 }
 
-/// Whether any node, and thus possibly the key's home node, is out of memory.
+/// Whether any node, and thus possibly the leader, is out of memory.
 fn is_out_of_memory(sample: &Sample, max_memory_bytes: usize) -> bool {
     sample
         .running()

@@ -7,6 +7,7 @@
 //! histories, because a checker that accepts everything looks like one that works.
 
 mod atomic;
+mod leadership;
 mod leaks;
 mod limits;
 mod liveness;

@@ -14,22 +14,22 @@ use headcount::membership::MemberState;
 use headcount::node::LEAVE_DEADLINE;
 use headcount_cluster::Origin;
 
-use crate::shared::plan::{ClientRequest, Fault, HandleKind, HomeRequires};
+use crate::shared::plan::{ClientRequest, Fault, HandleKind};
 use crate::verification::history::{
     History, NodeSample, Process, ProcessEnd, RequestRecord, Sample,
 };
 
 /// The fault-free margin required around a quiet period: the timeout of a silent link, plus one
 /// sample interval.
-const MARGIN_MS: u64 = 5_000;
+pub(super) const MARGIN_MS: u64 = 5_000;
 
 /// The maximum interval between samples. A process is known only from its first sample on.
 pub(super) const SAMPLE_INTERVAL_MS: u64 = 1_000;
 
 /// How long a leaving process may keep running.
-const LEAVE_TIMEOUT_MS: u64 = LEAVE_DEADLINE.as_millis() as u64;
+pub(super) const LEAVE_TIMEOUT_MS: u64 = LEAVE_DEADLINE.as_millis() as u64;
 
-/// The longest time that a leaving process waits for replies from home nodes, and to deliver the
+/// The longest time that a leaving process waits for replies from the leader, and to deliver the
 /// messages that it holds.
 pub(super) const FLUSH_TIMEOUT_MS: u64 = LEAVE_TIMEOUT_MS / 2;
 
@@ -38,7 +38,7 @@ pub(super) const MAX_HARMLESS_DELAY_MS: u32 = 500;
 
 impl Sample {
     /// The running nodes.
-    pub(super) fn running(&self) -> impl Iterator<Item = (usize, &NodeSample)> {
+    pub(super) fn running(&self) -> impl Iterator<Item = (usize, &NodeSample)> + Clone {
         self.nodes
             .iter()
             .enumerate()
@@ -140,45 +140,6 @@ impl History {
         self.samples_until(to)
             .get(self.samples_before(from).len()..)
             .unwrap_or_default()
-    }
-
-    /// Whether enough nodes are running in a sample to satisfy `home_requires`.
-    pub(super) fn has_majority(&self, sample: &Sample) -> bool {
-        match self.plan.settings.home_requires {
-            HomeRequires::Any => true,
-            HomeRequires::Majority => 2 * self.certain_voters(sample) > self.plan.nodes,
-        }
-    }
-
-    /// How many running nodes certainly vote. A process does once it is connected to all other
-    /// nodes, or to voters that are at least half of all nodes. Until then it may be waiting for
-    /// what only an absent node knows.
-    fn certain_voters(&self, sample: &Sample) -> usize {
-        let nodes = self.plan.nodes;
-        if sample.running().count() == nodes {
-            return nodes;
-        }
-        // For each machine, when its last voting process ended.
-        let mut votes_until = vec![0; nodes];
-        let voters = |sample: &Sample, votes_until: &[u64]| {
-            sample
-                .running()
-                .filter(|(node, _)| sample.at < votes_until[*node])
-                .count()
-        };
-        for earlier in self.samples_until(sample.at) {
-            let running = earlier.running().count();
-            let voting = voters(earlier, &votes_until);
-            if voting < running
-                && (running == nodes || 2 * voting >= nodes)
-                && earlier.is_connected()
-            {
-                for (node, observed) in earlier.running() {
-                    votes_until[node] = self.ended_at(observed.origin).unwrap_or(u64::MAX);
-                }
-            }
-        }
-        voters(sample, &votes_until)
     }
 
     /// The later requests that ended the session of `by`. Empty if `by` did not use a session.

@@ -464,7 +464,7 @@ async fn run_recorded<T>(
     index: usize,
     mut future: LocalBoxFuture<'static, T>,
 ) -> T {
-    // The first write would also perform any home-node work that has become due. Flush that now, so
+    // The first write would also perform any work of the leader that has become due. Flush that now, so
     // that it is not attributed to this command.
     shared.batch(|_| ());
     let (origin, saw, loading) =

@@ -190,11 +190,11 @@ mod tests {
     #[test]
     fn a_client_stays_with_its_node() {
         for scenario in ALL {
-            let mut homes = std::collections::BTreeMap::new();
+            let mut node_of = std::collections::BTreeMap::new();
             for step in scenario.plan(3, scenario.nodes, DURATION).steps {
                 if let Event::Ask { client, node, .. } = step.event {
                     assert_eq!(
-                        *homes.entry(client).or_insert(node),
+                        *node_of.entry(client).or_insert(node),
                         node,
                         "{}",
                         scenario.name

@@ -2,7 +2,7 @@
 
 use super::Scenario;
 use crate::shared::generator::{FaultProfile, PlanBuilder, Workload};
-use crate::shared::plan::{HandleKind, HomeRequires};
+use crate::shared::plan::HandleKind;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "storm",
@@ -12,12 +12,11 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 fn generate(builder: &mut PlanBuilder) {
+    let max_grace_ms = (builder.storm_ms / 3).clamp(8_000, 120_000);
+    builder.settings.grace_ms = builder.rng.spread(5_000, max_grace_ms);
+    builder.vary_home_requires();
     let rng = &mut builder.rng;
     let settings = &mut builder.settings;
-    settings.grace_ms = rng.spread(5_000, (builder.storm_ms / 3).clamp(8_000, 120_000));
-    if rng.percent(30) {
-        settings.home_requires = HomeRequires::Majority;
-    }
     // Low limits cause snapshots instead of log repair, gaps and rejected requests.
     if rng.percent(35) {
         settings.oplog_bytes = rng.spread(1_024, 16_384) as usize;

@@ -49,8 +49,8 @@ pub enum Occurrence {
     SnapshotLoaded,
     /// A node that had timed out returned under a new incarnation.
     Reincarnated,
-    /// An atomic command took so long that it must have been retried or failed over to another home
-    /// node.
+    /// An atomic command took so long that it must have been retried or failed over to another
+    /// leader.
     AtomicCallRetried,
     /// An atomic command was rejected with `TRYAGAIN`.
     TriedAgain,

@@ -31,7 +31,7 @@ mod sockets;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use headcount::HomeRequires::{Any, Majority};
-use headcount_simulations::{Exploration, FaultType, Simulation};
+use headcount_simulations::{Exploration, Simulation};
 
 use self::shop::{Bug, exploration};
 use crate::inspect::secs;
@@ -103,20 +103,26 @@ fn a_reply_before_the_save_is_found() {
 
 #[test]
 #[ignore = "slow"]
-fn the_correct_shop_passes_with_a_majority() {
+fn the_correct_shop_passes() {
     exploration(None, Majority).run(0..4);
 }
 
 #[test]
 #[ignore = "slow"]
-fn a_partition_breaks_the_correct_shop_with_any() {
-    let failure = exploration(None, Any)
-        .faults([FaultType::Partitions])
-        .duration(secs(20))
-        .try_run(0..30)
-        .unwrap_err();
-    println!("{failure}");
-    assert!(!failure.plan.unwrap().steps.is_empty());
+fn only_a_partition_of_more_than_30_s_breaks_the_correct_shop_with_any() {
+    let replay = |ms: u64| {
+        let faults = |kind: &str| {
+            let pairs = [(0, 1), (1, 0), (0, 2), (2, 0)]
+                .map(|(from, to)| serde_json::json!({ kind: { "from": from, "to": to } }));
+            serde_json::json!({ "faults": pairs })
+        };
+        let steps = [(4_000, faults("cut")), (4_000 + ms, faults("mend"))];
+        let plan =
+            serde_json::json!({ "version": 4, "seed": 1, "storm_ms": 5_000 + ms, "steps": steps });
+        exploration(None, Any).try_replay(&plan.to_string())
+    };
+    replay(25_000).unwrap();
+    println!("{}", replay(60_000).unwrap_err());
 }
 
 #[test]

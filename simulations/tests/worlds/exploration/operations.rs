@@ -1,6 +1,6 @@
 //! Each operation of a plan does what it says, and a deploy keeps the data.
 
-use headcount::{HomeRequires, Presence as _};
+use headcount::Presence as _;
 use headcount_simulations::{Simulation, with_state};
 
 use crate::inspect::secs;
@@ -37,9 +37,8 @@ fn assert_servers_after_steps(steps: &str, simulation: Simulation, expected: &'s
     ));
 }
 
-fn with_majority(nodes: usize) -> Simulation {
+fn with_disks(nodes: usize) -> Simulation {
     Simulation::new(0).nodes(nodes).configure(|config| {
-        config.home_requires = HomeRequires::Majority;
         config.data_dir = Some("data".into());
     })
 }
@@ -55,7 +54,7 @@ fn deploys_and_scaling_change_the_servers_as_named() {
         (r#"{"lose_disk": {"node": 1}}"#, "n0:1 n1:2 n2:1"),
         (r#""full_restart""#, "n0:2 n1:2 n2:2"),
     ] {
-        assert_servers_after(step, with_majority(3), expected);
+        assert_servers_after(step, with_disks(3), expected);
     }
 }
 
@@ -63,14 +62,14 @@ fn deploys_and_scaling_change_the_servers_as_named() {
 fn five_voters_are_replaced_at_once() {
     assert_servers_after(
         r#""blue_green_deploy""#,
-        with_majority(5),
+        with_disks(5),
         "n5:1 n6:1 n7:1 n8:1 n9:1",
     );
 }
 
 #[test]
 fn named_voters_keep_their_names() {
-    let simulation = with_majority(4)
+    let simulation = with_disks(4)
         .configure(|config| config.voters = ["n0", "n1", "n2"].map(String::from).into());
     assert_servers_after(r#""blue_green_deploy""#, simulation, "n0:2 n1:2 n2:2 n4:1");
 }
@@ -97,8 +96,8 @@ fn a_server_with_the_only_copy_of_its_writes_is_not_stopped() {
         let steps = format!("[4000, {cut}], [8500, {stop}]");
         let simulation = || Simulation::new(0).nodes(2);
         assert_servers_after_steps(&steps, simulation(), "n0:1 n1:1");
-        let with_disks = simulation().configure(|it| it.data_dir = Some("data".into()));
-        assert_servers_after_steps(&steps, with_disks, "n0:2 n1:1");
+        let persistent = simulation().configure(|it| it.data_dir = Some("data".into()));
+        assert_servers_after_steps(&steps, persistent, "n0:2 n1:1");
     }
     // At this time the peer is Down, but its link has not ended yet.
     let steps = format!(r#"[4000, {cut}], [7700, {{"lose_disk": {{"node": 0}}}}]"#);

@@ -84,7 +84,7 @@ fn a_refused_start_fails_the_run_with_its_remedy_even_if_the_error_is_ignored() 
         start().await;
     };
     let other_settings = async || {
-        let builder = Node::builder("game").home_requires(HomeRequires::Majority);
+        let builder = Node::builder("game").home_requires(HomeRequires::Any);
         drop(builder.data_dir("data").start().await);
     };
     let redis = async || {

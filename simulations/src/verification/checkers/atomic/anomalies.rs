@@ -1,11 +1,9 @@
 //! Allowed anomalies: when an atomic command may return the same result twice.
 //!
-//! A result may never be repeated if the cluster is stable between the two replies. With
-//! `home_requires` set to `majority`, the manual lists the exceptions: more than half of the nodes
-//! ended (possibly all that had the first result), or a node started without reaching any other and
-//! continued alone. With `any`, every partition is an
-//! exception, but the starting and stopping of nodes is an exception only after the process that
-//! received the first reply has ended ([`home_handover`](crate::verification::checkers::atomic::home_handover)).
+//! A result may never be repeated if the cluster is stable between the two replies. Otherwise the
+//! manual lists the exceptions: most voters ended (possibly all that had the first result), a node
+//! started without reaching any other and continued alone, or, with `home_requires = "any"`, the
+//! faults left a side without a majority for 30 s.
 //!
 //! Once all running nodes have been connected and converged after the first reply, each has the
 //! result and those exceptions no longer apply. Only two exceptions remain: a node became ready
@@ -17,8 +15,7 @@ use headcount::membership::MemberState;
 use headcount_cluster::Origin;
 
 use super::majority_loss::Majority;
-use crate::shared::plan::HomeRequires;
-use crate::verification::checkers::atomic::home_handover::must_reflect_first;
+use crate::verification::checkers::leadership::{Leadership, divergences};
 use crate::verification::checkers::stable_periods::{SAMPLE_INTERVAL_MS, Stability};
 use crate::verification::checkers::time::clock_bounds::Clocks;
 use crate::verification::history::{History, NodeSample, ReadyRecord, RequestRecord, Sample};
@@ -31,6 +28,9 @@ pub(super) struct Anomalies<'a> {
     /// The times at which all nodes had converged, and each had a data file.
     persistent: Vec<u64>,
     majority: Majority<'a>,
+    leadership: Leadership<'a>,
+    /// The periods in which a side may have proceeded without a majority.
+    divergences: Vec<(u64, u64)>,
     stability: Stability<'a>,
 }
 
@@ -86,6 +86,8 @@ impl<'a> Anomalies<'a> {
             converged,
             persistent,
             majority: Majority::new(history),
+            leadership: Leadership::new(&stability),
+            divergences: divergences(&stability),
             stability,
         }
     }
@@ -97,32 +99,27 @@ impl<'a> Anomalies<'a> {
         } else {
             (other, one)
         };
-        self.must_reflect(first, second.at, span(second).1)
-            || self.is_handed_over(one, other)
-            || self.is_persisted(one, other)
+        self.must_reflect(first, second.at, span(second).1) || self.is_persisted(one, other)
     }
 
-    /// Whether all nodes had a data file and only stopped cleanly between two replies. With
-    /// `majority` no result is then lost, even in a full cluster shutdown.
+    /// Whether all nodes had a data file and only stopped cleanly between two replies. No
+    /// result is then lost, even in a full cluster shutdown.
     fn is_persisted(&self, one: &RequestRecord, other: &RequestRecord) -> bool {
         let (from, to) = (one.at.min(other.at), span(one).1.max(span(other).1));
         let began = self.persistent[..self.persistent.partition_point(|at| *at <= from)].last();
-        self.history.plan.settings.home_requires == HomeRequires::Majority
-            && began.is_some_and(|began| self.is_orderly(*began, to))
+        !self.may_diverge(from, to) && began.is_some_and(|began| self.is_orderly(*began, to))
     }
 
-    /// Whether nodes only started and stopped between two replies, and the process that got the
-    /// first one survived.
-    fn is_handed_over(&self, one: &RequestRecord, other: &RequestRecord) -> bool {
-        let (from, to) = (one.at.min(other.at), span(one).1.max(span(other).1));
-        self.history.plan.settings.home_requires == HomeRequires::Any
-            && must_reflect_first(&self.stability, one, other, (from, to))
+    /// Whether a side may have proceeded without a majority in this period.
+    pub(super) fn may_diverge(&self, from: u64, to: u64) -> bool {
+        let mut periods = self.divergences.iter();
+        periods.any(|(began, ended)| *began <= to && from <= *ended)
     }
 
     /// Like `must_differ`, but ignores any convergence between the two replies.
     pub(super) fn must_differ_at_once(&self, one: &RequestRecord, other: &RequestRecord) -> bool {
         let (from, by) = (one.at.min(other.at), span(one).1.max(span(other).1));
-        self.has_single_home(from, by)
+        self.has_single_leader(from, by)
     }
 
     /// Whether the cluster was fully connected and free of faults in this period.
@@ -130,13 +127,12 @@ impl<'a> Anomalies<'a> {
         self.stability.is_quiet(from, to)
     }
 
-    /// Whether enough nodes for `home_requires` ran throughout this period. Dead nodes still count
-    /// towards the total.
+    /// Whether the running nodes had to have a leader throughout this period.
     pub(super) fn has_majority(&self, from: u64, to: u64) -> bool {
         self.history
             .samples_between(from, to)
             .iter()
-            .all(|sample| self.history.has_majority(sample))
+            .all(|sample| self.leadership.is_required(sample.at))
     }
 
     /// Whether the only events in this period were starts and graceful leaves.
@@ -144,27 +140,26 @@ impl<'a> Anomalies<'a> {
         self.stability.is_orderly(from, to)
     }
 
-    /// Whether a request went to a single home node, which executed it once.
+    /// Whether a request went to a single leader, which executed it once.
     pub(super) fn is_executed_once(&self, request: &RequestRecord) -> bool {
         let (from, by) = span(request);
-        self.stability.is_quiet_so_far(from, by) || self.has_single_home(from, by)
+        self.stability.is_quiet_so_far(from, by) || self.has_single_leader(from, by)
     }
 
-    /// Whether there was one home node at a time, each knowing its predecessor's results.
-    fn has_single_home(&self, from: u64, by: u64) -> bool {
+    /// Whether there was one leader at a time, each knowing its predecessor's results.
+    fn has_single_leader(&self, from: u64, by: u64) -> bool {
         self.is_quiet(from, by) || self.keeps_majority(from, by)
     }
 
-    /// Whether the cluster requires a majority, and met none of its exceptions in this period.
+    /// Whether none of the exceptions applies to this period.
     pub(super) fn keeps_majority(&self, from: u64, by: u64) -> bool {
-        self.history.plan.settings.home_requires == HomeRequires::Majority
-            && !self.majority.is_lost(from, by)
+        !self.may_diverge(from, by) && !self.majority.is_lost(from, by)
     }
 
     /// Whether a request issued at `at` and executed by `by` had to reflect the result of
     /// `earlier`.
     pub(super) fn must_reflect(&self, earlier: &RequestRecord, at: u64, by: u64) -> bool {
-        self.has_single_home(earlier.at.min(at), by)
+        self.has_single_leader(earlier.at.min(at), by)
             || self
                 .last_fully_replicated(earlier, at)
                 .is_some_and(|since| !self.is_lost(since, by))
@@ -274,7 +269,7 @@ impl<'a> Anomalies<'a> {
             .map(|last| last.sample)
     }
 
-    /// Whether the data that all nodes had in `since` may be lost or unknown to a home node: all of
+    /// Whether the data that all nodes had in `since` may be lost or unknown to a leader: all of
     /// those nodes have ended, or a node is ready without all of it.
     fn is_lost(&self, since: &Sample, to: u64) -> bool {
         let origins: BTreeSet<Origin> = since

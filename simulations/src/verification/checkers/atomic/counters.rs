@@ -12,7 +12,7 @@ use crate::shared::plan::{ClientRequest, HandleKind};
 use crate::verification::checkers::Verdict;
 use crate::verification::history::RequestRecord;
 
-/// How long a home node may take to learn that a caller has cancelled.
+/// How long a leader may take to learn that a caller has cancelled.
 const CANCEL_DELAY_MS: u64 = 2_000;
 
 pub(super) fn check(anomalies: &Anomalies, key: &KeyRequests, verdict: &mut Verdict) {
@@ -125,9 +125,9 @@ fn check_read(
 }
 
 /// Checks that two results differ by the increments between them, so that none was lost or applied
-/// twice. With `any`, duplicates are checked only if all nodes have stayed connected since they last
-/// converged, because an increment that a partitioned home node applied can surface later, after
-/// another node has applied it too.
+/// twice. Where an exception applies, duplicates are checked only if all nodes have stayed connected
+/// since they last converged, because an increment that one leader applied can surface later, after
+/// another has applied it too.
 fn check_growth(
     anomalies: &Anomalies,
     key: &KeyRequests,

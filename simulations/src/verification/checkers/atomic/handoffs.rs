@@ -3,13 +3,13 @@
 //! A *handoff* leads from one request to a reply or message that depends on it:
 //! - from a push to the pop that returns its element, and from a publication to its delivery;
 //! - from the release of a lock to its next acquisition, and from a `GETSET` to the one that
-//!   returns its value. These count only where G6 requires a single home node
+//!   returns its value. These count only where G6 requires a single leader
 //!   ([`anomalies`](super::anomalies)). Locks with a TTL are skipped, because an expiry is not a
 //!   release.
 //!
 //! Two things are checked on the receiver's process. Its version vector must cover the sender's own
 //! operations. Its reads must find every key that was written only once, if the sender's process
-//! had completed that write. This includes writes that home nodes made for the sender.
+//! had completed that write. This includes writes that the leader made for the sender.
 
 use std::collections::BTreeMap;
 

@@ -14,7 +14,7 @@ use crate::verification::history::{KeyContents, RequestRecord};
 struct Holder<'a> {
     request: &'a RequestRecord,
     value: Bytes,
-    /// When the lock expires by its home node's clock, whichever node that is. `None` if it has no
+    /// When the lock expires by the leader's clock, whichever node that is. `None` if it has no
     /// TTL.
     deadline: Option<TimeRange>,
 }

@@ -1,14 +1,17 @@
 //! Tells the atomic checkers when a result that a majority had at time `from` may have been lost.
 //!
-//! The result may be lost once more than half of the nodes that were ready at `from` have stopped,
-//! or a node becomes ready without having met any of the others, directly or indirectly. The checkers
-//! ask this for every pair of replies for a key, so whatever does not depend on `from` is computed once.
+//! The result may be lost once as many of the nodes that were ready at `from` have stopped as are a
+//! majority of the voters. Those are at least the largest connected side, up to five. It may also be
+//! lost if a node becomes ready without having met any of the others, directly or indirectly. The
+//! checkers ask this for every pair of replies for a key, so whatever does not depend on `from` is computed once.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use headcount::membership::MemberState;
 use headcount_cluster::Origin;
 
+use crate::verification::checkers::leadership::MAX_VOTERS;
 use crate::verification::checkers::stable_periods::SAMPLE_INTERVAL_MS;
 use crate::verification::history::{History, NodeSample, Sample};
 
@@ -63,7 +66,13 @@ impl<'a> Majority<'a> {
             .into_iter()
             .flat_map(Sample::running)
             .filter(|(_, observed)| observed.ready);
-        let origins: BTreeSet<Origin> = ready.map(|(_, observed)| observed.origin).collect();
+        let origins: BTreeSet<Origin> = ready.clone().map(|(_, it)| it.origin).collect();
+        let side = |(_, observed): (usize, &NodeSample)| {
+            let is_up = |it: &&Origin| observed.members.get(it) == Some(&MemberState::Up);
+            let peers = origins.iter().filter(|it| **it != observed.origin);
+            1 + peers.filter(is_up).count()
+        };
+        let voters = ready.map(side).max().unwrap_or(0).min(MAX_VOTERS);
         let mut ends: Vec<u64> = origins
             .iter()
             .map(|origin| self.history.ended_at(*origin).unwrap_or(u64::MAX))
@@ -71,7 +80,7 @@ impl<'a> Majority<'a> {
         ends.sort_unstable();
         // If no node was ready yet, the only replica may be a node that continues alone and then
         // ends.
-        let Some(majority_ended) = ends.get(origins.len() / 2) else {
+        let Some(majority_ended) = ends.get(voters / 2) else {
             return 0;
         };
         (*majority_ended).min(self.separate_cluster_at(&origins, from))

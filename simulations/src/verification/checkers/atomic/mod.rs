@@ -1,4 +1,4 @@
-//! G6, atomic commands: a home node returns each result once.
+//! G6, atomic commands: each result is returned once.
 //!
 //! - Atomic increments of one sign return distinct results, and those of one process take effect in
 //!   the order in which it began them.
@@ -20,7 +20,6 @@
 mod anomalies;
 mod counters;
 mod handoffs;
-pub(super) mod home_handover;
 mod locks;
 mod majority_loss;
 pub(super) mod pops_in_doubt;

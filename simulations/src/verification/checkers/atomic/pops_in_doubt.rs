@@ -5,7 +5,7 @@ use headcount::{Command, Reply};
 use crate::shared::plan::commands;
 use crate::verification::history::RequestRecord;
 
-/// Whether a request is a pop for which a home node may have removed an element that its caller did
+/// Whether a request is a pop for which a leader may have removed an element that its caller did
 /// not get.
 pub(crate) fn is_pop_in_doubt(request: &RequestRecord) -> bool {
     let pop = commands::parse(&request.ask).filter(commands::is_pop);

@@ -7,13 +7,12 @@ use headcount::{Command, Error, Reply};
 
 use super::anomalies::{Anomalies, span};
 use super::{Executed, KeyRequests, check_distinct, describe, executed, is_read};
-use crate::shared::plan::HomeRequires;
 use crate::shared::plan::commands;
 use crate::verification::checkers::Verdict;
 use crate::verification::checkers::stable_periods::FLUSH_TIMEOUT_MS;
 use crate::verification::history::{KeyContents, RequestRecord};
 
-/// How long a home node may take to learn that a caller has cancelled.
+/// How long a leader may take to learn that a caller has cancelled.
 const CANCEL_DELAY_MS: u64 = 2_000;
 
 /// A list that is only pushed to and popped from, with the results.
@@ -159,9 +158,8 @@ fn check_remaining(
         .iter()
         .filter(|(element, _)| pushed.get(element).is_some_and(|pushes| pushes.len() == 1))
     {
-        let must_be_absent = is_quiet
-            || history.plan.settings.home_requires == HomeRequires::Majority
-                && is_author_alive(request);
+        let must_be_absent =
+            is_quiet || is_author_alive(request) && !anomalies.may_diverge(request.at, last.at);
         if must_be_absent {
             verdict.check(!remaining.contains(element), last.at, || {
                 format!(
@@ -222,7 +220,7 @@ fn is_unknown_pop(anomalies: &Anomalies, request: &RequestRecord, command: &Comm
             || is_abandoned(anomalies, request))
 }
 
-/// Whether a process may have left before receiving a pop's reply, because the home node died or
+/// Whether a process may have left before receiving a pop's reply, because the leader died or
 /// was hard to reach.
 fn is_abandoned(anomalies: &Anomalies, request: &RequestRecord) -> bool {
     let Some((_, Err(Error::Closed))) = request.answer else {
@@ -238,7 +236,7 @@ fn is_abandoned(anomalies: &Anomalies, request: &RequestRecord) -> bool {
 /// How soon an element must reach a waiter in a stable cluster.
 const SERVE_TIMEOUT_MS: u64 = 5_000;
 
-/// Checks that, in a stable cluster with the required majority, no pop stays blocked while an
+/// Checks that, in a stable cluster that must have a leader, no pop stays blocked while an
 /// element is available.
 fn check_no_starvation(
     Queue {

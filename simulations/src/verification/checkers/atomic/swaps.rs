@@ -35,7 +35,7 @@ pub(super) fn check(anomalies: &Anomalies, key: &KeyRequests, verdict: &mut Verd
             ParsedRequest::Command(_) | ParsedRequest::CompareAndSet { .. } => return,
         }
     }
-    // If there may have been two home nodes during the request, both may have written the value.
+    // If there may have been two leaders during the request, both may have written the value.
     let is_once = |request: &RequestRecord| {
         executed(request) == Executed::Yes && anomalies.is_executed_once(request)
     };

@@ -12,13 +12,13 @@ use headcount::Command;
 use headcount::membership::MemberState;
 
 use crate::shared::plan::commands;
-use crate::shared::plan::{ClientRequest, Fault, HandleKind, HomeRequires};
+use crate::shared::plan::{ClientRequest, Fault, HandleKind};
 use crate::verification::checkers::Verdict;
 use crate::verification::checkers::stable_periods::Stability;
 use crate::verification::history::{History, RequestRecord, Sample};
 
 /// A silent link is closed after four thirds of the detection time, and all nodes know a second
-/// later. A home node waits two seconds for silent nodes, and a lease may last as long.
+/// later. The rest is for an election, and for subscriptions, which wait two seconds for silent nodes.
 const DETECTION_MS: u64 = 9_000;
 
 /// The time limit for a request, equal to the failure detection time.
@@ -34,7 +34,7 @@ pub(crate) fn check(history: &History) -> Verdict {
     for request in history
         .requests
         .iter()
-        .filter(|request| is_checkable(history, request))
+        .filter(|request| is_checkable(request))
     {
         let Some(begun) = request.begun else { continue };
         let (from, by) = (begun.saturating_sub(DETECTION_MS), begun + REPLY_TIMEOUT_MS);
@@ -109,9 +109,7 @@ pub(super) fn blocks_link(fault: &Fault, one: usize, other: usize) -> bool {
 }
 
 /// Whether the request completes promptly in a healthy cluster.
-fn is_checkable(history: &History, request: &RequestRecord) -> bool {
-    let is_enough =
-        history.plan.settings.home_requires == HomeRequires::Any || history.plan.nodes > 2;
+fn is_checkable(request: &RequestRecord) -> bool {
     match &request.ask {
         ClientRequest::Subscribe { .. } | ClientRequest::SubscribePattern { .. } => true,
         ClientRequest::Command {
@@ -119,7 +117,7 @@ fn is_checkable(history: &History, request: &RequestRecord) -> bool {
             ..
         } => {
             let blocks = |command| matches!(command, Command::Brpop { .. } | Command::Blpop { .. });
-            is_enough && !commands::parse(&request.ask).is_some_and(blocks)
+            !commands::parse(&request.ask).is_some_and(blocks)
         }
         _ => false,
     }

@@ -142,7 +142,7 @@ fn requests_in_a_healthy_cluster_must_complete_in_time() {
         history.requests.push(last);
         assert_eq!(liveness::check(&history).is_kept(), passes, "{after}");
     }
-    // Nothing is checked during a fault, or if the home node may be out of memory.
+    // Nothing is checked during a fault, or if the leader may be out of memory.
     let mut history = real_history();
     let (at, before) = (
         find_request(&mut history, lock).at,
@@ -282,8 +282,8 @@ fn a_leaving_node_must_be_gone_promptly_and_its_writes_must_survive() {
             .any(|violation| violation.words.contains("had acknowledged 1")),
         "{lost:?}"
     );
-    // A leaving node waits for the home node of an unanswered pop, even if that node died during
-    // the request and the next home node has replied.
+    // A leaving node waits for the leader of an unanswered pop, even if that node died during
+    // the request and the next leader has replied.
     let nothing = Some((14_500, Ok(Reply::Nil)));
     for (reply, down_from, passes) in [
         (None, 14_000, true),
@@ -397,7 +397,6 @@ fn only_a_crash_of_the_leaving_node_during_its_leave_excuses_it() {
 #[ignore = "slow"]
 fn without_a_majority_only_an_unresolved_pop_excuses_a_slow_leave() {
     let mut history = play(&leave_plan(), &mut CoreWorld::of(&leave_plan()));
-    history.plan.settings.home_requires = HomeRequires::Majority;
     // Half of the nodes never start.
     history.plan.nodes = 6;
     for sample in &mut history.samples {

@@ -6,58 +6,35 @@ use super::*;
 #[ignore = "slow"]
 fn repeated_or_impossible_atomic_results_are_rejected() {
     let check = atomic::check;
-    for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        let with = |falsify: fn(&mut History)| {
-            move |history: &mut History| {
-                history.plan.settings.home_requires = requires;
-                falsify(history);
-            }
-        };
-        assert_rejects(
-            check,
-            "the same sum",
-            with(|history| {
-                let counts = history.requests.iter_mut().filter(|request| {
-                    matches!(
-                        &request.ask,
-                        ClientRequest::Command {
-                            via: HandleKind::Atomic,
-                            ..
-                        }
-                    )
-                });
-                counts
-                    .for_each(|request| request.answer.as_mut().unwrap().1 = Ok(Reply::Integer(1)));
-            }),
-        );
-        assert_rejects(
-            check,
-            "the same previous value",
-            with(|history| set_reply(history, "GETSET swap s3", Reply::Bulk("s0".into()))),
-        );
-        assert_rejects(
-            check,
-            "two clients acquired",
-            with(|history| {
-                let locks = history
+    assert_rejects(check, "the same sum", |history| {
+        let counts = history.requests.iter_mut().filter(|request| {
+            matches!(
+                &request.ask,
+                ClientRequest::Command {
+                    via: HandleKind::Atomic,
+                    ..
+                }
+            )
+        });
+        counts.for_each(|request| request.answer.as_mut().unwrap().1 = Ok(Reply::Integer(1)));
+    });
+    assert_rejects(check, "the same previous value", |history| {
+        set_reply(history, "GETSET swap s3", Reply::Bulk("s0".into()));
+    });
+    assert_rejects(check, "two clients acquired", |history| {
+        let locks = history
                     .requests
                     .iter_mut()
                     .filter(|request| matches!(&request.ask, ClientRequest::Command { words, .. } if words.starts_with("SET lock")));
-                locks.for_each(|request| request.answer.as_mut().unwrap().1 = Ok(Reply::Ok));
-            }),
+        locks.for_each(|request| request.answer.as_mut().unwrap().1 = Ok(Reply::Ok));
+    });
+    assert_rejects(check, "the same element", |history| {
+        set_reply(
+            history,
+            "BLPOP queue more 1",
+            Reply::Array(vec!["queue".into(), "e0".into()].into()),
         );
-        assert_rejects(
-            check,
-            "the same element",
-            with(|history| {
-                set_reply(
-                    history,
-                    "BLPOP queue more 1",
-                    Reply::Array(vec!["queue".into(), "e0".into()].into()),
-                );
-            }),
-        );
-    }
+    });
     assert_rejects(check, "was never pushed", |history| {
         set_reply(history, "LPOP queue", Reply::Bulk("e9".into()));
     });
@@ -70,7 +47,6 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
         });
     });
     assert_rejects(check, "is still in", |history| {
-        history.plan.settings.home_requires = HomeRequires::Majority;
         set_final_value(history, "queue", |visible| {
             *visible = KeyContents::List(["e0", "e2", "e3"].map(Bytes::from).to_vec());
         });
@@ -88,45 +64,14 @@ fn a_call_that_overtakes_an_earlier_one_of_its_process_is_rejected() {
 
 #[test]
 #[ignore = "slow"]
-fn results_stay_unique_across_failover_while_the_first_caller_lives() {
-    let twice = |history: &mut History| set_reply(history, "INCRBY spanning 3", Reply::Integer(2));
-    assert_rejects(atomic::check, "the same sum", twice);
-    let exceptions: [fn(&mut History); 4] = [
-        |history| history.processes[0].until = Some((26_200, ProcessEnd::Died)),
-        |history| {
-            let (at_ms, pause) = (26_000, Fault::Pause { node: 1 });
-            let index = history
-                .plan
-                .steps
-                .partition_point(|step| step.at_ms <= at_ms);
-            history.plan.steps.insert(
-                index,
-                Step {
-                    at_ms,
-                    event: plan::Event::Fault(pause),
-                },
-            );
-        },
-        |history| {
-            let before = history
-                .samples
-                .iter_mut()
-                .filter(|sample| (24_000..=25_500).contains(&sample.at));
-            before.for_each(|sample| node_mut(sample, 1).linked.clear());
-        },
-        |history| {
-            let later = history
-                .samples
-                .iter_mut()
-                .filter(|sample| (28_000..30_000).contains(&sample.at));
-            later.for_each(|sample| node_mut(sample, 1).members.clear());
-        },
-    ];
-    assert!(is_handed_over(&mut real_history()));
-    for exception in exceptions {
-        let mut history = real_history();
-        exception(&mut history);
-        assert!(!is_handed_over(&mut history));
+fn results_stay_unique_across_a_failover_and_a_partition() {
+    for is_partitioned in [false, true] {
+        assert_rejects(atomic::check, "the same sum", |history| {
+            if is_partitioned {
+                add_partition(history, 26_100);
+            }
+            set_reply(history, "INCRBY spanning 3", Reply::Integer(2));
+        });
     }
 }
 
@@ -171,7 +116,6 @@ fn a_result_may_repeat_only_if_all_its_replicas_may_have_ended() {
     // More than half of the nodes had the result, and once they had converged, all did.
     for (has_converged, passes) in [(false, [false, true, true]), (true, [false, false, true])] {
         let mut history = real_history();
-        history.plan.settings.home_requires = HomeRequires::Majority;
         set_reply(&mut history, "GETSET swap s3", Reply::Bulk("s0".into()));
         let between = history
             .samples
@@ -203,7 +147,6 @@ fn a_result_may_repeat_only_if_a_new_node_reached_no_other() {
         (12_500, true, true, false),
     ] {
         let mut history = real_history();
-        history.plan.settings.home_requires = HomeRequires::Majority;
         set_reply(&mut history, "GETSET swap s3", Reply::Bulk("s0".into()));
         let (origin, at) = (Origin(77), 12_500);
         let mut knew = Vector::new();
@@ -240,56 +183,10 @@ fn a_result_may_repeat_only_if_a_new_node_reached_no_other() {
     }
 }
 
-/// Whether the increment after a home node's death had to reflect the one before it.
-fn is_handed_over(history: &mut History) -> bool {
-    let (one, other) = (
-        find_request(history, "INCRBY spanning 2").clone(),
-        find_request(history, "INCRBY spanning 3").clone(),
-    );
-    home_handover::must_reflect_first(
-        &Stability::new(history),
-        &one,
-        &other,
-        (one.at, other.answer.as_ref().unwrap().0),
-    )
-}
-
-/// All seed nodes died. Two of them restarted and found each other, but none of the surviving
-/// nodes.
-#[test]
-#[ignore = "slow"]
-fn handover_is_not_required_in_a_separately_formed_cluster() {
-    for (finds_others, holds) in [(true, true), (false, false)] {
-        let mut history = real_history();
-        for sample in history
-            .samples
-            .iter_mut()
-            .filter(|sample| (28_000..30_000).contains(&sample.at))
-        {
-            let old = node_mut(sample, 0).clone();
-            let new = [Origin(1), Origin(2)].map(|origin| {
-                let members = [Origin(1), Origin(2)]
-                    .map(|member| (member, MemberState::Up))
-                    .into();
-                Some(NodeSample {
-                    origin,
-                    members,
-                    ..old.clone()
-                })
-            });
-            sample.nodes.extend(new);
-            if finds_others {
-                sample.nodes[3]
-                    .as_mut()
-                    .unwrap()
-                    .members
-                    .insert(old.origin, MemberState::Up);
-                node_mut(sample, 0)
-                    .members
-                    .insert(Origin(1), MemberState::Up);
-            }
-        }
-        assert_eq!(is_handed_over(&mut history), holds, "{finds_others}");
+/// Ends two of the three processes, which may be all that have a recent result.
+fn lose_majority(history: &mut History, at_ms: u64) {
+    for process in &mut history.processes[1..3] {
+        process.until = Some((at_ms, ProcessEnd::Died));
     }
 }
 
@@ -307,13 +204,13 @@ fn add_partition(history: &mut History, at_ms: u64) {
 
 #[test]
 #[ignore = "slow"]
-fn a_fully_replicated_result_must_not_repeat_after_a_later_partition() {
+fn a_fully_replicated_result_must_not_repeat_after_most_voters_are_lost() {
     let again = |history: &mut History| {
-        add_partition(history, 12_150);
+        lose_majority(history, 12_150);
         set_reply(history, "GETSET swap s3", Reply::Bulk("s0".into()));
     };
     assert_rejects(atomic::check, "the same previous value", again);
-    // The partition began before all nodes had the result.
+    // They were lost before all nodes had the result.
     let mut history = real_history();
     again(&mut history);
     for sample in history
@@ -481,7 +378,7 @@ fn lost_elements_must_not_outnumber_pops_with_unknown_outcomes() {
         !atomic::check(&history).is_kept(),
         "the pop was not executed"
     );
-    // A leaving node first waits for the replies to its pops, unless the home node stops
+    // A leaving node first waits for the replies to its pops, unless the leader stops
     // responding.
     let (process, at) = (
         find_request(&mut history, "LPOP queue").process.unwrap(),
@@ -495,7 +392,7 @@ fn lost_elements_must_not_outnumber_pops_with_unknown_outcomes() {
         .until = Some((at + 10, ProcessEnd::Left));
     assert!(
         !atomic::check(&history).is_kept(),
-        "a leaving node waits for the home node's reply"
+        "a leaving node waits for the leader's reply"
     );
     let fault = Step {
         at_ms: at + 5,
@@ -503,10 +400,7 @@ fn lost_elements_must_not_outnumber_pops_with_unknown_outcomes() {
     };
     history.plan.steps.push(fault);
     history.plan.steps.sort_by_key(|step| step.at_ms);
-    assert!(
-        atomic::check(&history).is_kept(),
-        "the home node may be dead"
-    );
+    assert!(atomic::check(&history).is_kept(), "the leader may be dead");
 }
 
 #[test]
@@ -520,7 +414,6 @@ fn a_result_may_repeat_on_a_node_that_started_alone_but_not_on_a_joiner() {
         (12_600, false, true),
     ] {
         let mut history = real_history();
-        history.plan.settings.home_requires = HomeRequires::Majority;
         set_reply(&mut history, "GETSET swap s3", Reply::Bulk("s0".into()));
         history.processes[2].from = from;
         let third = history.processes[2].origin;
@@ -557,13 +450,8 @@ fn a_pop_must_not_block_while_an_element_is_available_in_a_stable_cluster() {
 #[test]
 #[ignore = "slow"]
 fn a_pop_may_block_despite_an_available_element_without_a_majority() {
-    for (requires, dead, passes) in [
-        (HomeRequires::Majority, vec![1, 2], true),
-        (HomeRequires::Majority, vec![2], false),
-        (HomeRequires::Any, vec![1, 2], false),
-    ] {
+    for (dead, passes) in [(vec![1, 2], true), (vec![2], false)] {
         let mut history = real_history();
-        history.plan.settings.home_requires = requires;
         find_request(&mut history, "BLPOP beside 9").answer = Some((22_000, Ok(Reply::Nil)));
         for sample in history
             .samples
@@ -579,7 +467,7 @@ fn a_pop_may_block_despite_an_available_element_without_a_majority() {
             .broken
             .iter()
             .any(|violation| violation.words.contains("is still waiting"));
-        assert_eq!(!waits, passes, "{requires:?} {dead:?}: {verdict:?}");
+        assert_eq!(!waits, passes, "{dead:?}: {verdict:?}");
     }
 }
 
@@ -589,7 +477,7 @@ fn overcount(history: &mut History) {
     counts.last().unwrap().answer.as_mut().unwrap().1 = Ok(Reply::Integer(5));
 }
 
-/// A home node may be partitioned and Down between two samples, and its unreplicated increments
+/// A leader may be partitioned and Down between two samples, and its unreplicated increments
 /// surface later.
 #[test]
 #[ignore = "slow"]
@@ -597,6 +485,7 @@ fn double_counting_is_allowed_if_a_node_went_down_between_samples() {
     for (down_at, passes) in [(11_500, false), (12_500, true), (13_500, false)] {
         let mut history = real_history();
         overcount(&mut history);
+        lose_majority(&mut history, 12_400);
         let later = history
             .samples
             .iter_mut()
@@ -641,7 +530,7 @@ fn increments_apply_once_and_waiters_are_served_in_order() {
 #[ignore = "slow"]
 fn an_element_is_requeued_only_if_a_caller_did_not_receive_it() {
     let again = |history: &mut History| {
-        add_partition(history, 11_500);
+        lose_majority(history, 11_500);
         find_request(history, "LPOP queue").at = 11_450;
         find_request(history, "LPOP queue").answer = Some((11_600, Ok(Reply::Bulk("e0".into()))));
         set_reply(
@@ -651,7 +540,7 @@ fn an_element_is_requeued_only_if_a_caller_did_not_receive_it() {
         );
     };
     assert_rejects(atomic::check, "the same element", again);
-    // A third client popped it on the other side of the partition, and cancelled.
+    // A third client popped it under a leader that was lost, and cancelled.
     let mut history = real_history();
     again(&mut history);
     let mut third = find_request(&mut history, "LPOP queue").clone();
@@ -669,13 +558,13 @@ fn an_element_is_requeued_only_if_a_caller_did_not_receive_it() {
 
 #[test]
 #[ignore = "slow"]
-fn a_value_that_two_home_nodes_may_have_written_may_be_replaced_twice() {
+fn a_value_that_two_leaders_may_have_written_may_be_replaced_twice() {
     let twice =
         |history: &mut History| set_reply(history, "GETSET swap s3", Reply::Bulk("s0".into()));
     assert_rejects(atomic::check, "the same previous value", twice);
     let mut history = real_history();
     twice(&mut history);
     let written = find_request(&mut history, "GETSET swap s0").at;
-    add_partition(&mut history, written);
+    lose_majority(&mut history, written + 1);
     assert!(atomic::check(&history).is_kept());
 }

@@ -3,6 +3,7 @@
 mod acknowledged_writes;
 mod atomic_commands;
 mod bandwidth;
+mod leadership;
 mod loads;
 mod message_outages;
 mod messages;
@@ -24,7 +25,6 @@ use headcount::{Event, Reply};
 use headcount_cluster::Origin;
 
 use self::plans::{StepList, leave_plan, plan};
-use super::atomic::home_handover;
 use super::membership::{false_death, leave, orphans, unreachable};
 use super::messages::{reloads, topics, watchers};
 use super::replication::{

@@ -250,11 +250,10 @@ fn an_idle_cluster_must_not_store_invisible_keys() {
     assert!(!leaks::check(&history).is_kept());
 }
 
-/// The real history with `majority` and two more nodes, which have failed permanently at
+/// The real history with two more nodes, which have failed permanently at
 /// `failed_at`.
 fn with_two_failed_nodes(failed_at: u64) -> History {
     let mut history = real_history();
-    history.plan.settings.home_requires = HomeRequires::Majority;
     history.plan.nodes = 5;
     for sample in &mut history.samples {
         let copy = sample.nodes[0].clone().filter(|_| sample.at < failed_at);

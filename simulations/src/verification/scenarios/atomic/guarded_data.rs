@@ -1,7 +1,6 @@
 //! Data is handed over by locks, jobs, swaps and messages, over links of unequal speed.
 
 use crate::shared::generator::{Activity, PlanBuilder, Workload};
-use crate::shared::plan::HomeRequires;
 use crate::verification::scenarios::Scenario;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
@@ -12,15 +11,13 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 fn generate(builder: &mut PlanBuilder) {
-    if builder.rng.percent(40) {
-        builder.settings.home_requires = HomeRequires::Majority;
-    }
+    builder.vary_home_requires();
     builder.settings.latency_ms = (1, 2);
     Workload::of(
         800,
         &[
             (Activity::Entries, 2),
-            (Activity::Homes, 1),
+            (Activity::Atomic, 1),
             (Activity::Queues, 1),
         ],
     )

@@ -1,8 +1,8 @@
-//! All nodes compete for the same lock, counter or queue element at the same moment, while home
-//! nodes fail over.
+//! All nodes compete for the same lock, counter or queue element at the same moment, while the
+//! leader fails over.
 
 use crate::shared::generator::{ATOMIC_PREFIX, Activity, PlanBuilder, Workload};
-use crate::shared::plan::{HandleKind, HomeRequires};
+use crate::shared::plan::HandleKind;
 use crate::verification::scenarios::Scenario;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
@@ -16,13 +16,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const FIRST_RACER: u32 = 900;
 
 fn generate(builder: &mut PlanBuilder) {
-    if builder.rng.percent(50) {
-        builder.settings.home_requires = HomeRequires::Majority;
-    }
+    builder.vary_home_requires();
     Workload::of(
         400,
         &[
-            (Activity::Homes, 4),
+            (Activity::Atomic, 4),
             (Activity::Queues, 4),
             (Activity::Entries, 1),
         ],

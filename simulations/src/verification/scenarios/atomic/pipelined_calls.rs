@@ -1,27 +1,25 @@
-//! A node increments counters without waiting for the replies, while their home node leaves. The
-//! next home node learns of the leave later than the caller, so some calls reach it too early.
+//! A node increments counters without waiting for the replies, while another leaves. If that
+//! one leads, its successor learns of the leave later than the caller, so some calls reach it too early.
 
 use crate::shared::generator::{ATOMIC_PREFIX, PlanBuilder};
-use crate::shared::plan::{Fault, HandleKind, HomeRequires};
+use crate::shared::plan::{Fault, HandleKind};
 use crate::verification::scenarios::Scenario;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "pipelined-calls",
-    about: "a node pipelines atomic commands while their home nodes change",
+    about: "a node pipelines atomic commands while the leader changes",
     nodes: 3,
     generate,
 };
 
-/// The number of counters in a burst, so that the leaving node is likely to be the home of one.
+/// The number of counters in a burst.
 const COUNTERS: u64 = 8;
 const CALLS_PER_COUNTER: u64 = 40;
 const CALL_INTERVAL_MS: u64 = 3;
 const SLOW_LATENCY_MS: (u32, u32) = (20, 40);
 
 fn generate(builder: &mut PlanBuilder) {
-    if builder.rng.percent(25) {
-        builder.settings.home_requires = HomeRequires::Majority;
-    }
+    builder.vary_home_requires();
     for (burst, at) in builder.moments(8_000, 5_000, 8_000).into_iter().enumerate() {
         let nodes = builder.rng.shuffled(builder.nodes);
         let (caller, leaving) = (nodes[0], nodes[1]);

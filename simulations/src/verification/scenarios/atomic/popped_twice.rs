@@ -1,22 +1,17 @@
-//! Two home nodes pop the same elements of a queue for different callers.
+//! Two leaders pop the same elements of a queue for different callers, and only one may reply.
 //!
-//! In each round, the queue's home node cannot send while clients call `LPOP`, so the next home
-//! node takes over and pops the same elements. In about half of the rounds, the first callers wait
-//! for their replies; in the others, they cancel. The old home node's links then recover: first to
-//! the other nodes, and last to the new home node.
-
-use headcount_cluster::NodeId;
-use headcount_cluster::primitives::rendezvous;
+//! In each round, a node cannot send while clients call `LPOP`. If it leads, another takes over and
+//! pops the same elements. In about half of the rounds, the first callers wait for their replies; in
+//! the others, they cancel. The muted node's links then recover, one of them later than the others.
 
 use super::races::add_races;
 use crate::shared::generator::{Activity, PlanBuilder, Workload};
-use crate::shared::plan::{ClientRequest, Fault, HandleKind, HomeRequires};
+use crate::shared::plan::{ClientRequest, Fault, HandleKind};
 use crate::verification::scenarios::Scenario;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
     name: "popped-twice",
-    about: "a queue's home node cannot send while all nodes pop, and then reaches the next home \
-            node later than the others",
+    about: "a node cannot send while all nodes pop, and then reaches one peer later than the others",
     nodes: 5,
     generate,
 };
@@ -27,8 +22,6 @@ const FIRST_POPPER: usize = 2_000;
 const POPPERS_PER_NODE: usize = 60;
 
 fn generate(builder: &mut PlanBuilder) {
-    // With a majority, the guarantees of atomic commands hold at all times.
-    builder.settings.home_requires = HomeRequires::Majority;
     builder.settings.latency_ms = builder.rng.one(&[(1, 10), (20, 60)]);
     Workload::of(2_000, &[(Activity::Entries, 1)]).draw(builder);
     let has_crashes = builder.rng.percent(30);
@@ -39,18 +32,18 @@ fn generate(builder: &mut PlanBuilder) {
         .enumerate()
     {
         let order = builder.rng.shuffled(builder.nodes);
-        let (home, next, others) = (order[0], order[1], &order[2..]);
-        let queue = find_queue(home, next, builder.nodes);
-        let client = (FIRST_POPPER + POPPERS_PER_NODE * next) as u32;
+        let (muted, late, others) = (order[0], order[1], &order[2..]);
+        let queue = format!("queue:{muted}.{late}");
+        let client = (FIRST_POPPER + POPPERS_PER_NODE * late) as u32;
         builder.command(
             at - 1_500,
             client,
-            next,
+            late,
             HandleKind::Shared,
             format!("RPUSH {queue} {turn}.a {turn}.b {turn}.c"),
         );
 
-        // Callers either wait, and get replies from both home nodes just after the next one takes
+        // Callers either wait, and get replies from both leaders just after the second takes
         // over, or have cancelled by then.
         let callers_wait = builder.rng.percent(50);
         let until = at
@@ -60,10 +53,10 @@ fn generate(builder: &mut PlanBuilder) {
                 builder.rng.between(4_000, 6_500)
             };
         let later = until + builder.rng.between(800, 2_000);
-        builder.silence(at, until, &[home], others);
-        builder.silence(at, later, &[home], &[next]);
-        // If callers wait, the next home's pops are confirmed late. Otherwise the old home's pops
-        // arrive while it is still marked Down, and reach the next home late.
+        builder.silence(at, until, &[muted], others);
+        builder.silence(at, later, &[muted], &[late]);
+        // If callers wait, a new leader's pops are confirmed late. Otherwise the old leader's pops
+        // arrive while it is still marked Down, and reach one peer late.
         let (slow, slow_back) = if callers_wait { (500, 300) } else { (30, 350) };
         let (slow, slow_back) = (
             builder.rng.between(10, slow) as u32,
@@ -75,7 +68,7 @@ fn generate(builder: &mut PlanBuilder) {
                 builder.fault(
                     at,
                     Fault::Lose {
-                        from: home,
+                        from: muted,
                         to: other,
                         percent: 100,
                     },
@@ -83,7 +76,7 @@ fn generate(builder: &mut PlanBuilder) {
                 builder.fault(
                     later,
                     Fault::Lose {
-                        from: home,
+                        from: muted,
                         to: other,
                         percent: 0,
                     },
@@ -92,7 +85,7 @@ fn generate(builder: &mut PlanBuilder) {
             builder.fault(
                 at,
                 Fault::Delay {
-                    from: next,
+                    from: late,
                     to: other,
                     min_ms: slow / 2,
                     max_ms: slow,
@@ -102,12 +95,12 @@ fn generate(builder: &mut PlanBuilder) {
                 at,
                 Fault::Delay {
                     from: other,
-                    to: next,
+                    to: late,
                     min_ms: slow_back / 2,
                     max_ms: slow_back,
                 },
             );
-            builder.between(later + 500, next, other, |from, to| Fault::Delay {
+            builder.between(later + 500, late, other, |from, to| Fault::Delay {
                 from,
                 to,
                 min_ms,
@@ -117,10 +110,10 @@ fn generate(builder: &mut PlanBuilder) {
         if has_crashes && builder.rng.percent(50) {
             let dies = until + builder.rng.between(50, 1_200);
             let starts = dies + builder.rng.between(20, 200);
-            builder.restart(dies, starts, next);
+            builder.restart(dies, starts, late);
         }
 
-        // Pop at the muted home node.
+        // Pop as the node is muted.
         let timeout_ms = if callers_wait { 60_000 } else { 3_000 };
         add_pops(
             builder,
@@ -129,14 +122,14 @@ fn generate(builder: &mut PlanBuilder) {
             (at - 400, at + 600),
             timeout_ms,
         );
-        // Pop at the next home node.
+        // Pop after the failover.
         if builder.rng.percent(30) {
             add_pops(builder, &mut poppers, &queue, (at + 3_000, until), 4_000);
         }
-        // Pop while the next home node hands the key back.
+        // Pop while the links recover.
         add_pops(builder, &mut poppers, &queue, (until, until + 700), 4_000);
     }
-    // Keep home nodes active, so that they already hold a lease when a pop arrives.
+    // Keep rounds in flight, so that the pops share them with other commands.
     add_races(builder);
 }
 
@@ -168,24 +161,4 @@ fn add_pops(
         );
         builder.ask(at + timeout_ms, client, node, ClientRequest::GiveUp);
     }
-}
-
-/// Finds a queue whose home node is `home`, and would be `next` without it.
-fn find_queue(home: usize, next: usize, nodes: usize) -> String {
-    let names: Vec<NodeId> = (0..nodes)
-        .filter_map(|node| NodeId::new(format!("n{node}")).ok())
-        .collect();
-    let is_home = |queue: &str, node: usize, without: Option<usize>| {
-        let candidates = names
-            .iter()
-            .enumerate()
-            .filter(|(other, _)| Some(*other) != without);
-        rendezvous::home(queue.as_bytes(), candidates.map(|(_, name)| name)) == Some(&names[node])
-    };
-    let queues = (0_u32..).map(|number| format!("queue:{number}"));
-    let mut matching =
-        queues.filter(|queue| is_home(queue, home, None) && is_home(queue, next, Some(home)));
-    matching
-        .next()
-        .expect("every node is the home of some keys")
 }

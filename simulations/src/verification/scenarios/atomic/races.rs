@@ -1,10 +1,10 @@
-//! Concurrent requests from all nodes for the same locks and counters, which expose a key that has
-//! two home nodes.
+//! Concurrent requests from all nodes for the same locks and counters, which expose two leaders
+//! at once.
 
 use crate::shared::generator::{ATOMIC_PREFIX, PlanBuilder};
 use crate::shared::plan::HandleKind;
 
-/// The number of counters. Several are used to spread them over the home nodes.
+/// The number of counters.
 const COUNTERS: u64 = 4;
 /// The first of the racing clients. Each node has many, so that new requests start while others are
 /// pending.

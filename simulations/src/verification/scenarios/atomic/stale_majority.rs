@@ -3,7 +3,7 @@
 
 use crate::shared::generator::{Activity, PlanBuilder, Workload};
 use crate::shared::plan::SEED_NODES;
-use crate::shared::plan::{Fault, HandleKind, HomeRequires};
+use crate::shared::plan::{Fault, HandleKind};
 use crate::verification::scenarios::Scenario;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
@@ -17,12 +17,11 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const FIRST_CLIENT: u32 = 900;
 
 fn generate(builder: &mut PlanBuilder) {
-    builder.settings.home_requires = HomeRequires::Majority;
     builder.settings.grace_ms = builder.rng.one(&[10_000, 60_000]);
     Workload::of(
         500,
         &[
-            (Activity::Homes, 2),
+            (Activity::Atomic, 2),
             (Activity::Queues, 2),
             (Activity::Entries, 1),
         ],

@@ -1,9 +1,8 @@
 //! One node at a time is repeatedly cut off, in one direction or both, while all nodes compete for
-//! the same locks and counters. This covers unreachable home nodes, callers that retry after a lost
-//! reply, and views that revert.
+//! the same locks and counters. This covers an unreachable leader, callers that retry after a lost
+//! reply, and elections that a heal interrupts.
 
 use crate::shared::generator::{Activity, PlanBuilder, Workload};
-use crate::shared::plan::HomeRequires;
 use crate::verification::scenarios::Scenario;
 use crate::verification::scenarios::atomic::races::add_races;
 
@@ -15,8 +14,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 fn generate(builder: &mut PlanBuilder) {
-    // With a majority, the guarantees of atomic commands hold at all times.
-    builder.settings.home_requires = HomeRequires::Majority;
     builder.settings.latency_ms = builder.rng.one(&[(1, 10), (20, 60)]);
     Workload::of(1_000, &[(Activity::Entries, 2), (Activity::Owned, 1)]).draw(builder);
     // The guarantees of atomic commands do not depend on wall clocks.
@@ -28,8 +25,8 @@ fn generate(builder: &mut PlanBuilder) {
         let others: Vec<usize> = (0..builder.nodes)
             .filter(|node| *node != isolated)
             .collect();
-        // Some cuts last until links and members time out, and others only until lease grants
-        // expire.
+        // Some cuts last until links and members time out, and others end before the
+        // failure is detected.
         let until = at + builder.rng.spread(800, 9_000);
         match builder.rng.below(4) {
             0 | 1 => builder.partition(at, until, &[isolated], &others),

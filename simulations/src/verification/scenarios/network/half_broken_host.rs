@@ -14,7 +14,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 fn generate(builder: &mut PlanBuilder) {
     let mix = [
         (Activity::Entries, 2),
-        (Activity::Homes, 4),
+        (Activity::Atomic, 4),
         (Activity::Topics, 2),
         (Activity::Owned, 1),
     ];

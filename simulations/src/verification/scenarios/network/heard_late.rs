@@ -1,11 +1,10 @@
 //! A node's outgoing traffic is repeatedly blocked until it is marked Down, and then restored to
 //! all its peers except one.
 //!
-//! The peers that it reaches again have just granted leases for a view that excludes it, and it now
-//! asks them for a lease as a home node.
+//! If it was the leader, the peers that it reaches again have just elected another.
 
 use crate::shared::generator::{Activity, PlanBuilder, Workload};
-use crate::shared::plan::{Fault, HomeRequires};
+use crate::shared::plan::Fault;
 use crate::verification::scenarios::Scenario;
 use crate::verification::scenarios::atomic::races::add_races;
 
@@ -18,8 +17,6 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 fn generate(builder: &mut PlanBuilder) {
-    // With a majority, the guarantees of atomic commands hold at all times.
-    builder.settings.home_requires = HomeRequires::Majority;
     builder.settings.latency_ms = builder.rng.one(&[(1, 10), (20, 60)]);
     Workload::of(1_000, &[(Activity::Entries, 2), (Activity::Owned, 1)]).draw(builder);
     for at in builder.moments(6_000, 9_000, 15_000) {

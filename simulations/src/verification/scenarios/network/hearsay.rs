@@ -21,7 +21,7 @@ fn generate(builder: &mut PlanBuilder) {
         (Activity::Clashes, 2),
         (Activity::Owned, 2),
         (Activity::Queues, 2),
-        (Activity::Homes, 1),
+        (Activity::Atomic, 1),
     ];
     Workload {
         clients: 2,

@@ -17,7 +17,7 @@ fn generate(builder: &mut PlanBuilder) {
         (Activity::Entries, 4),
         (Activity::Owned, 4),
         (Activity::Clashes, 2),
-        (Activity::Homes, 1),
+        (Activity::Atomic, 1),
         (Activity::Topics, 1),
     ];
     Workload::of(400, &mix).draw(builder);

@@ -3,7 +3,6 @@
 
 use crate::shared::generator::{Activity, PlanBuilder, Workload};
 use crate::shared::knobs::REJECTING_FIREWALL;
-use crate::shared::plan::HomeRequires;
 use crate::verification::scenarios::Scenario;
 use crate::verification::scenarios::atomic::races::add_races;
 
@@ -15,9 +14,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 fn generate(builder: &mut PlanBuilder) {
-    builder.settings.home_requires = builder
-        .rng
-        .one(&[HomeRequires::Any, HomeRequires::Majority]);
+    builder.vary_home_requires();
     Workload::of(1_000, &[(Activity::Entries, 2), (Activity::Owned, 1)]).draw(builder);
     for at in builder.moments(10_000, 20_000, 35_000) {
         let order = builder.rng.shuffled(builder.nodes);

@@ -14,7 +14,7 @@ fn generate(builder: &mut PlanBuilder) {
     let mix = [
         (Activity::Entries, 6),
         (Activity::Owned, 2),
-        (Activity::Homes, 2),
+        (Activity::Atomic, 2),
         (Activity::Queues, 1),
         (Activity::Topics, 1),
     ];

@@ -2,7 +2,6 @@
 //! their peers have noticed, while all nodes compete for the same locks and counters.
 
 use crate::shared::generator::{Activity, PlanBuilder, Workload};
-use crate::shared::plan::HomeRequires;
 use crate::verification::scenarios::Scenario;
 use crate::verification::scenarios::atomic::races::add_races;
 
@@ -14,9 +13,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 };
 
 fn generate(builder: &mut PlanBuilder) {
-    builder.settings.home_requires = builder
-        .rng
-        .one(&[HomeRequires::Any, HomeRequires::Majority]);
+    builder.vary_home_requires();
     let mix = [
         (Activity::Entries, 1),
         (Activity::Owned, 2),

@@ -5,7 +5,7 @@
 //! return with files that are out of date.
 
 use crate::shared::generator::{PlanBuilder, Workload};
-use crate::shared::plan::{HandleKind, HomeRequires};
+use crate::shared::plan::HandleKind;
 use crate::verification::scenarios::Scenario;
 
 pub(crate) const SCENARIO: Scenario = Scenario {
@@ -19,9 +19,7 @@ pub(crate) const SCENARIO: Scenario = Scenario {
 const FIRST_CLIENT: u32 = 900;
 
 fn generate(builder: &mut PlanBuilder) {
-    if builder.rng.percent(75) {
-        builder.settings.home_requires = HomeRequires::Majority;
-    }
+    builder.vary_home_requires();
     Workload::of_everything(400).draw(builder);
     for at in builder.moments(3_000, 100, 500) {
         let node = builder.rng.index(builder.nodes);

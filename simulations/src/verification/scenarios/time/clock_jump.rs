@@ -17,7 +17,7 @@ fn generate(builder: &mut PlanBuilder) {
         (Activity::Expiries, 4),
         (Activity::Clashes, 3),
         (Activity::Owned, 1),
-        (Activity::Homes, 2),
+        (Activity::Atomic, 2),
     ];
     Workload::of(300, &mix).draw(builder);
     builder.set_all_clocks(2_000);
