@@ -7,7 +7,7 @@ import { Node } from "headcount";
 import { nodeOptions, startNode } from "../harness/nodes.mjs";
 import { TIMEOUT, until } from "../harness/processes.mjs";
 
-const NOT_READY = { code: "TRYAGAIN", message: /is not ready.*1 of 3 nodes/ };
+const NOT_READY = { code: "TRYAGAIN", message: /is not ready.*1 of 2 nodes/ };
 
 async function start(t, options) {
   const node = await Node.start(nodeOptions(options));
@@ -17,8 +17,8 @@ async function start(t, options) {
 
 /** Starts a node that becomes ready only after `join`. */
 async function startWaiting(t, options = {}) {
-  const node = await start(t, { clusterSize: 3, ...options });
-  const join = () => start(t, { clusterSize: 3, ...options, seeds: [node.me().address] });
+  const node = await start(t, { clusterSize: 2, ...options });
+  const join = () => start(t, { clusterSize: 2, ...options, seeds: [node.me().address] });
   return { node, presence: node.presence, join };
 }
 

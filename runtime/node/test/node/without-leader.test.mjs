@@ -52,6 +52,33 @@ test("only atomic calls fail, and an ignored message to a history ends no proces
   await until(() => received, ["after"]);
 });
 
+test("queued players wait for a leader, and then get one match", TIMEOUT, async (t) => {
+  const voter = await startVoter(t);
+  const node = await startNode(ONE_VOTER, [voter]);
+  t.after(() => node.kill());
+  const matchmaking = node.matchmaking("duel");
+  const players = ["ann", "bob"];
+  const assigned = [];
+  await waitForLeader(count(node));
+  await voter.leave();
+  await waitForLeader(count(node), false);
+
+  matchmaking.serve({ address: "game:1", capacity: 2 }, async ({ teams, accept }) => {
+    await accept();
+    assigned.push(teams.flat().sort());
+  });
+  for (const player of players) {
+    matchmaking.follow(player, () => {});
+    await matchmaking.pool("ranked", 2).enqueue(player, 0);
+  }
+  await assert.rejects(node.tryLock("season"), { code: "TRYAGAIN" });
+  assert.deepEqual(assigned, []);
+
+  await startVoter(t, [node.me().address]);
+  await until(() => assigned, [players]);
+  await until(() => players.map((player) => matchmaking.status(player).state), ["matched", "matched"]);
+});
+
 test("forget lets a node continue without the majority that has vanished", TIMEOUT, async (t) => {
   const options = { detectionTime: "3s" };
   const first = await start("harness/peer.mjs", { ...options, name: "first" });
