@@ -97,7 +97,7 @@ pub enum StateEvent {
     Waiting(StartupWait),
     /// These persistent nodes have been absent for some seconds. Empty when all have returned.
     PersistentNodesAbsent(Vec<NodeId>),
-    /// Expired keys are not removed, because these nodes are absent and fewer than half are Up.
+    /// Expired keys are not removed, because these nodes are absent and there can be no leader.
     ExpirySuspended(Vec<NodeId>),
     /// Expired keys are removed again.
     ExpiryResumed,

@@ -421,11 +421,6 @@ impl Shared {
         });
     }
 
-    /// Like [`request_acks`](Self::request_acks), for the promptest node of the view.
-    pub fn request_one_ack(&self) {
-        self.write_topics(State::request_one_ack);
-    }
-
     /// See [`State::announce_writes`].
     pub fn announce_writes(&self) -> u64 {
         self.write_topics(State::announce_writes)

@@ -3,6 +3,8 @@
 //! One node executes the atomic commands of a cluster. This module stores which, or why there
 //! can be none. It does not know how that is decided: Raft reports each change to it.
 
+use std::collections::BTreeMap;
+
 use headcount_cluster::Origin;
 
 use super::queue::CallQueue;
@@ -12,6 +14,8 @@ use crate::types::error::{Error, TryAgain};
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     leader: Option<Leader>,
+    /// The leaders that this node has known, by the origins of their terms.
+    past_leaders: BTreeMap<Origin, Origin>,
     /// Why commands fail at once, instead of waiting for a leader.
     refusal: Option<TryAgain>,
 }
@@ -67,6 +71,12 @@ impl State {
         leader.map_or(origin, |leader| leader.node)
     }
 
+    /// The node that wrote the operations of an origin, also for a term that has ended.
+    pub(crate) fn past_node_behind(&self, origin: Origin) -> Origin {
+        let leader = self.atomic.leadership.past_leaders.get(&origin);
+        leader.copied().unwrap_or(origin)
+    }
+
     /// The origin of the term in which a peer is the leader, if it is.
     pub(crate) fn leader_term_of(&self, peer: Origin) -> Option<Origin> {
         let leader = self.current_leader().filter(|it| it.node == peer);
@@ -85,7 +95,10 @@ impl State {
 
     /// Replaces the leader, and discards the work that was queued for the previous one.
     pub(crate) fn replace_leader(&mut self, leader: Option<Leader>) {
-        self.atomic.leadership.leader = leader;
+        let (leadership, origins) = (&mut self.atomic.leadership, &self.replica.origins);
+        leadership.leader = leader;
+        (leadership.past_leaders).retain(|term, _| origins.find_author(*term).is_some());
+        (leadership.past_leaders).extend(leader.map(|it| (it.writes_as, it.node)));
         self.atomic.queue = CallQueue::default();
         self.atomic.chores.clear();
         self.reset_history();

@@ -32,26 +32,20 @@ impl State {
         }
     }
 
-    /// Whether any node that takes over this one's keys will have its operations up to `seq`: another
-    /// node of the view has applied them, or the view has no other node.
-    pub fn is_known_to_next_home(&self, seq: u64) -> bool {
-        let applied = self.peers_in_view().map(|(_, peer)| peer.applied).max();
-        applied.is_none_or(|applied| applied >= seq)
-    }
-
-    /// Asks one node of the view to acknowledge this node's operations so far, which suffices for
-    /// [`is_known_to_next_home`](Self::is_known_to_next_home).
-    pub(crate) fn request_one_ack(&mut self) {
-        let linked = self.peers_in_view().filter(|(_, it)| it.is_established());
-        let promptest = linked
-            .min_by_key(|(_, it)| (self.peers.is_lagging(it), it.response_times.average_ms()));
-        if let Some((origin, _)) = promptest {
-            self.peers.request_ack(origin, self.replica.last_seq());
-        }
-    }
-
-    /// Whether this node executes the atomic commands on a key.
-    pub fn is_home(&self, _key: &[u8]) -> bool {
-        self.is_executor()
+    /// Whether no other node of the view has been running for longer than this one. A side whose
+    /// nodes are all slow or excluded has an empty view, and then they all count.
+    pub(crate) fn is_oldest_in_view(&self) -> bool {
+        let me = self
+            .atomic
+            .primary
+            .incarnation
+            .filter(|_| self.is_advertised_ready());
+        let me = me.map(|incarnation| (!self.is_in_view(), incarnation, self.origin()));
+        let peers = self.peers.iter().filter(|(_, peer)| peer.up && peer.ready);
+        let mut ranks = peers.map(|(origin, peer)| {
+            let is_in_view = self.is_peer_in_view(*origin, peer);
+            (!is_in_view, peer.member.incarnation, *origin)
+        });
+        me.is_some_and(|me| ranks.all(|rank| me < rank))
     }
 }

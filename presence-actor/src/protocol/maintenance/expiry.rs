@@ -4,13 +4,13 @@
 //! replicated and cannot be withdrawn, and the deadline that this node knows may be stale: the node
 //! may have been paused, cut off or started from an old file while the key was renewed.
 //!
-//! So a node first runs an *expiry check*. It asks its peers for their time and version vector. A
-//! peer hides a key whose deadline is before that time and can no longer renew it, and the vector
+//! So the leader first runs an *expiry check*. It asks its peers for their time and version vector.
+//! A peer hides a key whose deadline is before that time and can no longer renew it, and the vector
 //! covers all renewals that it has accepted. The check completes when this node has applied the
-//! vectors of all peers that are Up, provided that they and this node are at least half of the
-//! cluster. One check confirms all deadlines up to its time.
+//! vectors of all peers that are Up. One check confirms all deadlines up to its time. No other node
+//! may do this, because only the leader knows of a renewal that is about to be committed.
 //!
-//! Fewer than half of the nodes confirm only the keys that [no other node has seen](super::isolation).
+//! A side without a leader removes only the keys that [no other node has seen](super::isolation).
 //!
 //! A node that is Down may still accept a renewal. It then restores the key when it receives the
 //! removal (`replica/merging/renewed_keys.rs`). If it has only added to the key, it removes those entries
@@ -34,7 +34,7 @@ use crate::protocol::peers::Peer;
 /// The time between two checks for each peer, so that a node sends at most 100 requests a second.
 const CHECK_INTERVAL_PER_PEER_MS: u64 = 10;
 
-/// Gossip rounds after which a check that lacks half of the cluster is reported. Five seconds at
+/// Gossip rounds after which a check that has not completed without a leader is reported. Five seconds at
 /// the default interval.
 const SUSPENSION_WARNING_ROUNDS: u64 = 25;
 
@@ -47,7 +47,7 @@ pub(crate) struct ExpiryChecks {
     last_number: u64,
     last_started_at: WallMs,
     isolation: Option<Isolation>,
-    /// Whether expired keys are kept, because fewer than half of the nodes are Up.
+    /// Whether expired keys are kept, because there can be no leader.
     is_suspended: bool,
 }
 
@@ -94,17 +94,16 @@ impl State {
         };
         if deadline.at > now {
             self.replica.keyspace.deadlines.set(&key, Some(deadline.at));
-        } else if !self.is_executor() {
-            self.replica.keyspace.deadlines.mark_overdue(key);
-        } else if !self.is_confirmed(&key, deadline) {
-            match &mut self.expiry.isolation {
-                // Further checks of this side would not change that.
-                Some(isolation) if isolation.has_confirmed(deadline.at) => {
-                    isolation.has_kept_keys = true;
-                    self.replica.keyspace.deadlines.mark_overdue(key);
-                }
-                Some(_) | None => self.replica.keyspace.deadlines.mark_unconfirmed(key),
-            }
+        } else if self.is_executor() {
+            self.remove_in_round(key, deadline, now);
+        } else {
+            self.remove_in_isolation(key, deadline, now);
+        }
+    }
+
+    fn remove_in_round(&mut self, key: Blob, deadline: Deadline, now: WallMs) {
+        if !self.is_confirmed(deadline) {
+            self.replica.keyspace.deadlines.mark_unconfirmed(key);
         } else if self.may_lack_renewal(deadline) {
             self.replica.keyspace.deadlines.mark_overdue(key);
         } else {
@@ -116,13 +115,33 @@ impl State {
         }
     }
 
+    /// Removes a key directly if only this side has seen it, and this node is the side's oldest.
+    fn remove_in_isolation(&mut self, key: Blob, deadline: Deadline, now: WallMs) {
+        let may_remove = !self.may_lack_renewal(deadline) && !self.closed;
+        let (replica, isolation) = (&mut self.replica, self.expiry.isolation.as_mut());
+        let Some(isolation) = isolation.filter(|it| it.is_responsible) else {
+            return replica.keyspace.deadlines.mark_overdue(key);
+        };
+        if !isolation.has_confirmed(deadline.at) {
+            replica.keyspace.deadlines.mark_unconfirmed(key);
+        } else if !isolation.covers(replica, &key) {
+            // Further checks of this side would not change that.
+            isolation.has_kept_keys = true;
+            replica.keyspace.deadlines.mark_overdue(key);
+        } else if may_remove {
+            replica.remove_expired(&key, now);
+        } else {
+            replica.keyspace.deadlines.mark_overdue(key);
+        }
+    }
+
     /// Removes a key whose deadline was confirmed, unless it has been replaced since.
     pub(in crate::protocol) fn remove_if_expired(&mut self, key: &[u8], now: WallMs) {
         let key_state = self.keyspace.keys.get(key);
         let Some(deadline) = key_state.and_then(|state| state.deadline(&self.origins)) else {
             return;
         };
-        if deadline.at <= now && self.is_confirmed(key, deadline) {
+        if deadline.at <= now && self.is_confirmed(deadline) {
             self.replica.remove_expired(key, now);
         } else {
             self.replica.keyspace.deadlines.set(key, Some(deadline.at));
@@ -130,14 +149,11 @@ impl State {
     }
 
     /// Whether no node can have renewed a key without this one knowing.
-    fn is_confirmed(&self, key: &[u8], deadline: Deadline) -> bool {
-        let isolation = self.expiry.isolation.as_ref();
-        deadline.at <= self.expiry.confirmed_until
-            || self.is_only_node()
-            || isolation.is_some_and(|it| it.has_confirmed(deadline.at) && it.covers(self, key))
+    fn is_confirmed(&self, deadline: Deadline) -> bool {
+        deadline.at <= self.expiry.confirmed_until || self.peers.is_empty()
     }
 
-    /// Whether expired keys are kept, because fewer than half of the nodes are Up.
+    /// Whether expired keys are kept, because there can be no leader.
     pub(in crate::protocol) fn is_expiry_suspended(&self) -> bool {
         self.expiry.is_suspended
     }
@@ -154,7 +170,8 @@ impl State {
             author == self.origin()
                 || self.peers.get(&author).is_none_or(|peer| !peer.up) && self.is_leader()
         };
-        let author = self.unobserved_renewal(key, removal, now);
+        let author =
+            (self.unobserved_renewal(key, removal, now)).map(|it| self.past_node_behind(it));
         if author.is_some_and(is_task_of_this_node) {
             self.replica.restore_key(key, removal, now);
         }
@@ -173,11 +190,6 @@ impl State {
             self.replica
                 .remove_expired_remains(key, deadline, has_crashed, now);
         }
-    }
-
-    /// Whether no other node has to be asked.
-    fn is_only_node(&self) -> bool {
-        self.peers.is_empty() && !self.lacks_majority()
     }
 
     /// Whether another origin's deadline cannot be trusted yet, because this node's clock is
@@ -290,6 +302,7 @@ impl State {
     pub(super) fn expiry_round(&mut self, now: WallMs) {
         let is_minority = self.lacks_majority();
         self.update_isolation(is_minority, now);
+        self.update_responsibility();
         let checks = &mut self.expiry;
         let round = self.replica.uptime.round();
         let age = checks.pending.as_ref().map(|it| round - it.started_in);
@@ -310,7 +323,7 @@ impl State {
         self.remove_orphans(now);
     }
 
-    /// Begins an isolation when this node is on a minority side without any link to the others, and
+    /// Begins an isolation when there can be no leader and no link to the absent nodes remains, and
     /// ends it when the sides change.
     fn update_isolation(&mut self, is_minority: bool, now: WallMs) {
         let is_cut_off = is_minority && self.peers.counted().all(|it| it.up || !it.is_linked());
@@ -325,6 +338,17 @@ impl State {
             self.expiry.pending = None;
             self.expiry.last_started_at = WallMs::default();
             self.start_expiry_check(now);
+        }
+    }
+
+    /// Makes the oldest node of an isolated side remove its keys, because its isolation covers most.
+    fn update_responsibility(&mut self) {
+        let is_responsible = self.expiry.isolation.is_some() && self.is_oldest_in_view();
+        if let Some(isolation) = &mut self.expiry.isolation
+            && !std::mem::replace(&mut isolation.is_responsible, is_responsible)
+            && is_responsible
+        {
+            self.replica.keyspace.deadlines.recheck_overdue();
         }
     }
 

@@ -1,10 +1,12 @@
-//! Expiry on the minority side of a partition.
+//! Expiry without a leader, as on the minority side of a partition.
 //!
 //! The majority may renew any key that it has, so a minority must not remove those. But the minority
 //! may be all that is left of the cluster, and would then fill up with expired keys. The absent nodes
 //! cannot have seen what this side has written since its last link to them ended, so a check among the
 //! nodes of this side suffices for keys that consist only of such writes. The other keys are kept,
 //! and their number cannot grow.
+//!
+//! There are no rounds, so one node removes the keys with ordinary writes.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +26,8 @@ pub(super) struct Isolation {
     vector: Option<VClock<Origin>>,
     /// No node of this side has renewed a deadline up to this time.
     confirmed_until: WallMs,
+    /// Whether this node removes the side's keys.
+    pub(super) is_responsible: bool,
     /// Whether an expired key had to be kept.
     pub(super) has_kept_keys: bool,
 }
@@ -35,6 +39,7 @@ impl Isolation {
             present: peers.nodes_up().into_iter().map(|it| it.0).collect(),
             vector: None,
             confirmed_until: WallMs::default(),
+            is_responsible: false,
             has_kept_keys: false,
         }
     }

@@ -88,7 +88,7 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
         StateEvent::PersistentNodesAbsent(nodes) => log_absent_persistent_nodes(node, nodes),
         StateEvent::ExpirySuspended(absent) => warn!(
             %node,
-            "expired keys are hidden but not removed, because most nodes are absent and may have renewed them: {}. \
+            "expired keys are hidden but not removed, because there is no leader and absent nodes may have renewed them: {}. \
              Their memory is not freed, and no `expired` events are sent. Start these nodes, or use FORGET to remove \
              one that will not return",
             join_names(absent)

@@ -55,16 +55,6 @@ impl Peers {
         }
     }
 
-    /// Asks one peer to acknowledge a local operation without delay. The request is not repeated.
-    pub(crate) fn request_ack(&mut self, to: Origin, seq: u64) {
-        if let Some(peer) = self.get_mut(to)
-            && peer.is_linked()
-        {
-            peer.link.acks.to_request = Some(seq);
-            self.has_output = true;
-        }
-    }
-
     /// Sends the latest request to the peers that have not answered it. It does not outlast a link.
     pub(crate) fn repeat_ack_request(&mut self, replica: &Replica) {
         let Some((_, seq)) = self.requested_acks.filter(|it| it.0 == replica.origin()) else {
