@@ -141,12 +141,15 @@ pub(crate) enum Frame {
         last: Option<KnownVersions>,
     },
     /// Asks the leader to execute a command once it has applied the caller's operations up to
-    /// `after`, and `dependencies`: the writes that leaders made for the caller.
+    /// `after`, and `dependencies`: the writes that leaders made for the caller. `observed` names
+    /// the other writes that the caller has applied, unless the leader is known to have them or an
+    /// earlier request on this link has named them.
     AtomicRequest {
         number: u64,
         command: AtomicCommand,
         after: u64,
         dependencies: WireVector,
+        observed: WireVector,
     },
     /// The result of a command that wrote nothing. Other results are carried by the operation that
     /// the command wrote.
@@ -160,11 +163,14 @@ pub(crate) enum Frame {
     Cancel {
         number: u64,
     },
-    /// The sender waits for an element of one of these lists, since this moment.
+    /// The sender waits for an element of one of these lists, since this moment. `after` and
+    /// `observed` are as in an `AtomicRequest`.
     Wait {
         number: u64,
         keys: Vec<Blob>,
         since: WallMs,
+        after: u64,
+        observed: WireVector,
     },
     /// The list that has an element for the blocked pop with this number, or `None` if there is
     /// none yet.
@@ -463,9 +469,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
             report: ExpiryReport { vector, .. },
             ..
         } => {
-            vector
-                .iter()
-                .try_for_each(|(_, seq)| check_sequence(*seq))?;
+            check_vector(vector)?;
             None
         }
         Frame::Ops { first: seq, .. }
@@ -477,12 +481,12 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::AtomicReply { number: seq, .. }
         | Frame::Cancel { number: seq }
         | Frame::Received { count: seq }
-        | Frame::Wait { number: seq, .. }
         | Frame::Offer { number: seq, .. }
         | Frame::CancelWait { number: seq } => return check_sequence(*seq).map(|()| frame),
         Frame::AtomicRequest {
             number,
             dependencies,
+            observed,
             ..
         } => {
             if dependencies.len() > MAX_DEPENDENCIES {
@@ -491,9 +495,18 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
                 ));
             }
             check_sequence(*number)?;
-            dependencies
-                .iter()
-                .try_for_each(|(_, seq)| check_sequence(*seq))?;
+            check_vector(dependencies)?;
+            check_vector(observed)?;
+            None
+        }
+        Frame::Wait {
+            number,
+            after,
+            observed,
+            ..
+        } => {
+            check_sequence(*number.max(after))?;
+            check_vector(observed)?;
             None
         }
         Frame::AtomicReplyAfter {
@@ -562,6 +575,10 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         .flat_map(KnownVersions::iter)
         .try_for_each(|(_, seq)| check_sequence(seq))?;
     Ok(frame)
+}
+
+fn check_vector(vector: &[(Origin, u64)]) -> Result<(), CodecError> {
+    vector.iter().try_for_each(|(_, seq)| check_sequence(*seq))
 }
 
 /// Takes an operation off the front of a run.
@@ -687,6 +704,7 @@ mod tests {
             command,
             after: 0,
             dependencies: vec![(Origin(1), 1); dependencies],
+            observed: vec![],
         }
     }
 
@@ -780,6 +798,8 @@ mod tests {
                     number: 1,
                     keys: vec![],
                     since: WallMs(1),
+                    after: 0,
+                    observed: vec![],
                 },
                 17,
             ),

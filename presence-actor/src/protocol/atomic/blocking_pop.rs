@@ -1,4 +1,4 @@
-//! Blocking pops. Callers wait at the leader, and the longest-waiting caller gets the next element.
+//! Blocking pops. Callers [wait](super::waiters) at the leader, and the longest-waiting caller gets the next element.
 //!
 //! When the leader has an element, it *offers* it to the first caller in the queue, which then pops
 //! it with an ordinary call. All guarantees of pops therefore apply. When the leader changes, the
@@ -8,21 +8,20 @@
 //! However short its timeout, a blocking pop first learns whether its lists are empty. It returns
 //! no element only if it has removed none.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures::channel::oneshot;
 use headcount_cluster::{Origin, WallMs};
 
 use super::Executed;
 use super::calls::ReplyTo;
-use super::chores::Chore;
+use super::waiters::Waiters;
 use crate::collections::blob::Blob;
 use crate::format::atomic::{AtomicCommand, AtomicReply};
 use crate::format::element::End;
 use crate::format::wire::Frame;
 use crate::protocol::State;
 use crate::types::error::{Error, Result, TryAgain};
-use crate::types::limits::MAX_WAITERS_PER_CALLER;
 
 /// A key and the element popped from it, or `None` on timeout.
 pub(crate) type BlockingPopReply = Option<(Blob, Blob)>;
@@ -195,19 +194,15 @@ impl State {
             return;
         };
         let (keys, since) = (wait.keys.clone(), wait.since);
-        // The leader must not report an empty list to the caller that has just filled it.
-        let head = self.last_seq();
-        if let Some(peer) = self.peers.get_mut(leader) {
-            peer.push_first(head);
-        }
-        if self.send_atomic(
-            leader,
-            Frame::Wait {
-                number,
-                keys,
-                since,
-            },
-        ) && let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number)
+        let request = Frame::Wait {
+            number,
+            keys,
+            since,
+            after: self.last_seq(),
+            observed: self.take_observed_writes(leader),
+        };
+        if self.send_atomic(leader, request)
+            && let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number)
         {
             let offer = OfferState::Pending;
             wait.registration = Some(Registration { leader, offer });
@@ -311,214 +306,5 @@ impl State {
         }
         self.finish_if_timed_out(number);
         None
-    }
-}
-
-/// The sort key of a wait queue: when the wait began, the caller, and the number of its wait.
-type QueuePosition = (WallMs, Origin, u64);
-
-#[derive(Debug)]
-struct Waiter {
-    keys: Vec<Blob>,
-    since: WallMs,
-    /// The key from which an element is offered to this waiter.
-    offered: Option<Blob>,
-}
-
-/// The blocking pops of all callers that wait at this node, as the leader.
-#[derive(Debug, Default)]
-pub(super) struct Waiters {
-    by_call: BTreeMap<(Origin, u64), Waiter>,
-    of_caller: BTreeMap<Origin, usize>,
-    queues: BTreeMap<Blob, BTreeSet<QueuePosition>>,
-}
-
-impl Waiters {
-    fn add(&mut self, caller: Origin, number: u64, keys: &[Blob], since: WallMs) {
-        for key in keys {
-            self.queues
-                .entry(key.clone())
-                .or_default()
-                .insert((since, caller, number));
-        }
-        *self.of_caller.entry(caller).or_default() += 1;
-        self.by_call.insert(
-            (caller, number),
-            Waiter {
-                keys: keys.to_vec(),
-                since,
-                offered: None,
-            },
-        );
-    }
-
-    /// Removes a waiter from its queues and returns their keys.
-    fn remove(&mut self, caller: Origin, number: u64) -> Vec<Blob> {
-        let Some(waiter) = self.by_call.remove(&(caller, number)) else {
-            return Vec::new();
-        };
-        if let Some(count) = self.of_caller.get_mut(&caller) {
-            *count -= 1;
-            if *count == 0 {
-                self.of_caller.remove(&caller);
-            }
-        }
-        for key in &waiter.keys {
-            if let Some(queue) = self.queues.get_mut(key) {
-                queue.remove(&(waiter.since, caller, number));
-                if queue.is_empty() {
-                    self.queues.remove(key);
-                }
-            }
-        }
-        waiter.keys
-    }
-
-    fn has_room_for(&self, caller: Origin) -> bool {
-        self.of_caller
-            .get(&caller)
-            .is_none_or(|count| *count < MAX_WAITERS_PER_CALLER)
-    }
-
-    fn of_caller(&self, caller: Origin) -> Vec<u64> {
-        self.by_call
-            .range((caller, 0)..=(caller, u64::MAX))
-            .map(|((_, number), _)| *number)
-            .collect()
-    }
-
-    fn is_awaited(&self, key: &Blob) -> bool {
-        self.queues.contains_key(key)
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.by_call.len()
-    }
-}
-
-impl State {
-    /// Registers a caller's blocking pop.
-    pub(crate) fn handle_wait(
-        &mut self,
-        caller: Origin,
-        number: u64,
-        keys: &[Blob],
-        since: WallMs,
-        now: WallMs,
-    ) {
-        self.remove_waiter(caller, number, now);
-        if !self.atomic.waiters.has_room_for(caller) {
-            return;
-        }
-        self.replica.keyspace.awaited.extend(keys.iter().cloned());
-        self.atomic.waiters.add(caller, number, keys, since);
-        for key in keys {
-            if self.list(key, now).is_err() {
-                // The offer makes the caller attempt the pop, which returns the error.
-                self.offer_to(caller, number, key);
-                return;
-            }
-            self.offer_elements(key, now);
-        }
-        if self.is_without_offer(caller, number) {
-            self.add_chore(Chore::ReportEmpty(caller, number), now);
-        }
-    }
-
-    /// Tells a waiter that its lists are empty, unless it has been offered an element.
-    pub(super) fn report_empty(&mut self, caller: Origin, number: u64) {
-        if self.is_without_offer(caller, number) {
-            self.send_atomic(caller, Frame::Offer { number, key: None });
-        }
-    }
-
-    fn is_without_offer(&self, caller: Origin, number: u64) -> bool {
-        let waiter = self.atomic.waiters.by_call.get(&(caller, number));
-        waiter.is_some_and(|waiter| waiter.offered.is_none())
-    }
-
-    /// Unregisters a caller's blocking pop.
-    pub(crate) fn remove_waiter(&mut self, caller: Origin, number: u64, now: WallMs) {
-        for key in self.atomic.waiters.remove(caller, number) {
-            if !self.atomic.waiters.is_awaited(&key) {
-                self.replica.keyspace.awaited.remove(&key);
-            }
-            self.offer_elements(&key, now);
-        }
-    }
-
-    pub(super) fn remove_waiters_of(&mut self, caller: Origin, now: WallMs) {
-        for number in self.atomic.waiters.of_caller(caller) {
-            self.remove_waiter(caller, number, now);
-        }
-    }
-
-    pub(crate) fn offer_changed_lists(&mut self, now: WallMs) {
-        for key in std::mem::take(&mut self.replica.keyspace.awaited_changed) {
-            self.offer_elements(&key, now);
-        }
-    }
-
-    /// Offers a key's elements to the longest-waiting callers.
-    fn offer_elements(&mut self, key: &Blob, now: WallMs) {
-        let Some(queue) = self.atomic.waiters.queues.get(key) else {
-            return;
-        };
-        let list = self.list(key, now).ok().flatten();
-        let mut free = list.map_or(0, |list| list.len(&self.origins));
-        let mut chosen = Vec::new();
-        for (_, caller, number) in queue {
-            if free == 0 {
-                break;
-            }
-            if !self.is_caller_up(*caller) {
-                continue;
-            }
-            let offered = self
-                .atomic
-                .waiters
-                .by_call
-                .get(&(*caller, *number))
-                .and_then(|waiter| waiter.offered.as_ref());
-            match offered {
-                None => chosen.push((*caller, *number)),
-                Some(offered) if offered == key => {}
-                Some(_) => continue,
-            }
-            free -= 1;
-        }
-        for (caller, number) in chosen {
-            self.offer_to(caller, number, key);
-        }
-    }
-
-    fn offer_to(&mut self, caller: Origin, number: u64, key: &Blob) {
-        if let Some(waiter) = self.atomic.waiters.by_call.get_mut(&(caller, number)) {
-            waiter.offered = Some(key.clone());
-            self.send_atomic(
-                caller,
-                Frame::Offer {
-                    number,
-                    key: Some(key.clone()),
-                },
-            );
-        }
-    }
-
-    /// Handles a waiter's claim of an offer. The waiter keeps its position if the element was gone.
-    /// A stale claim that the caller has abandoned does not remove a newer registration that has no
-    /// offer.
-    pub(crate) fn handle_claim(&mut self, caller: Origin, number: u64, popped: bool, now: WallMs) {
-        if popped {
-            let waiter = self.atomic.waiters.by_call.get(&(caller, number));
-            if waiter.is_some_and(|waiter| waiter.offered.is_some()) {
-                self.remove_waiter(caller, number, now);
-            }
-        } else if let Some(waiter) = self.atomic.waiters.by_call.get_mut(&(caller, number)) {
-            waiter.offered = None;
-            for key in waiter.keys.clone() {
-                self.offer_elements(&key, now);
-            }
-        }
     }
 }

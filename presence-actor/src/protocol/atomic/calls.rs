@@ -304,6 +304,7 @@ impl State {
             command,
             after,
             dependencies,
+            observed: self.take_observed_writes(leader),
         };
         let sent = self.send_atomic(leader, request);
         if let Some(call) = self.atomic.calls.open.get_mut(&number) {

@@ -21,6 +21,8 @@ pub(crate) struct CallRequest {
     pub(crate) after: u64,
     /// What leaders wrote for the caller. The leader must apply that first too.
     pub(crate) dependencies: WireVector,
+    /// The [writes of third nodes](super::observed_writes) that the leader lacked at its arrival.
+    pub(crate) observed: WireVector,
 }
 
 impl State {
@@ -55,6 +57,7 @@ impl State {
                 command,
                 after: 0,
                 dependencies: Vec::new(),
+                observed: Vec::new(),
             },
         );
     }
@@ -103,8 +106,8 @@ impl State {
         budget
     }
 
-    /// The next command to execute: the oldest one whose caller is Up and whose caller's earlier
-    /// writes are applied here.
+    /// The next command to execute: the oldest one whose caller is Up and for which all that its
+    /// caller had written or applied is applied here.
     pub(crate) fn next_queued(&self) -> Option<(Origin, u64)> {
         if self.snapshot_loader.is_merging() {
             return None; // the command would read entries that no fence can name yet
@@ -112,6 +115,7 @@ impl State {
         self.atomic.queue.first(|caller, request| {
             self.origins.applied(caller) >= request.after
                 && self.has_applied(&request.dependencies)
+                && self.has_applied(&request.observed)
                 && self.is_caller_up(caller)
         })
     }

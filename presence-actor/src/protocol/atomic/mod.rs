@@ -8,8 +8,9 @@
 //! The leader writes an ordinary operation that also carries the reply. Every node that has applied
 //! the operation therefore has the reply: a caller reads its own write, and a new leader knows its
 //! predecessor's replies ([`stored_replies`]). Calls are numbered, and a call that already has a
-//! reply is not executed again. The caller also sees what the key's previous users wrote
-//! ([`causality`]), and its own calls on a key stay in order ([`call_order`]).
+//! reply is not executed again. A command sees what its caller has read ([`observed_writes`]), the
+//! caller then sees what the key's previous users wrote ([`causality`]), and its own calls on a key
+//! stay in order ([`call_order`]).
 //!
 //! The resulting guarantees are documented on [`Presence`](crate::Presence#atomic-commands).
 
@@ -23,18 +24,20 @@ mod held_results;
 mod leadership;
 mod leave;
 mod list_removal;
+mod observed_writes;
 mod primary;
 mod queue;
 mod requeue;
 mod stored_replies;
 mod view;
+mod waiters;
 
 use std::collections::{BTreeSet, VecDeque};
 
 use headcount_cluster::{Origin, WallMs};
 
 pub(crate) use self::blocking_pop::BlockingPopReply;
-use self::blocking_pop::{BlockingPops, Waiters};
+use self::blocking_pop::BlockingPops;
 use self::call_order::LatestWrites;
 pub(crate) use self::calls::{CallStart, Executed, PendingCalls};
 use self::causality::Causality;
@@ -45,9 +48,12 @@ pub(crate) use self::leadership::Leader;
 use self::leadership::Leadership;
 use self::leave::LeaveStage;
 use self::list_removal::ClaimedElements;
+pub(crate) use self::observed_writes::ObservedWrites;
 use self::primary::PrimaryState;
 use self::queue::CallQueue;
 use self::requeue::Requeue;
+pub(crate) use self::waiters::WaitRequest;
+use self::waiters::Waiters;
 use crate::format::atomic::ReplyCache;
 use crate::format::wire::Frame;
 use crate::protocol::State;
@@ -112,6 +118,7 @@ impl State {
         if std::mem::take(&mut self.atomic.is_view_dirty) {
             self.handle_primary_change();
         }
+        self.admit_delayed_waiters(now);
         self.offer_changed_lists(now);
         self.process_requeues(now);
         while let Some(frame) = self.atomic.loopback.pop_front() {

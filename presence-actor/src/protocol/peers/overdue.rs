@@ -5,7 +5,7 @@
 //! frames are no excuse, because a saturated node sends many. The time runs from the oldest request
 //! that a peer has not answered, across its links, so a pause costs all calls one shared wait.
 //!
-//! The verdict is local and needs no agreement, so it must never choose a home node or confirm
+//! The verdict is local and needs no agreement, so it must never choose a leader or confirm
 //! durability. A skipped peer still gets everything, in order.
 
 use std::collections::VecDeque;

@@ -16,6 +16,7 @@ use crate::format::consensus::Status;
 use crate::format::dot::OriginIx;
 use crate::format::wire::{KeyDigests, KnownVersions, RedisRole, WireVector};
 use crate::protocol::Replica;
+use crate::protocol::atomic::ObservedWrites;
 use crate::protocol::peers::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::protocol::snapshot_scan::SnapshotScan;
 use crate::pubsub::Delivery;
@@ -136,6 +137,7 @@ pub(crate) struct PeerLink {
     /// The number of the last pull sent to the peer.
     pub(crate) last_pull: Option<u64>,
     pub(crate) acks: LinkAcks,
+    pub(crate) observed: ObservedWrites,
     /// Whether this node's position must precede the next frame from the queue.
     pub(crate) is_position_due: bool,
     pub(crate) compare_request: Option<CompareRequest>,
@@ -371,13 +373,6 @@ impl Peer {
     pub(crate) fn record_push(&mut self, next: u64, bytes: usize) {
         self.link.cursor = Some(next);
         self.outbox.record_overtake(bytes);
-    }
-
-    /// Makes the next queued frame wait until the local operations up to `head` have been pushed.
-    pub(crate) fn push_first(&mut self, head: u64) {
-        if self.is_established() && self.link.cursor.is_some_and(|next| next <= head) {
-            self.outbox.wait_for_op(head);
-        }
     }
 
     pub(crate) fn open_link(&mut self) {

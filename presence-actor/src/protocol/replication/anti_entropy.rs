@@ -329,10 +329,10 @@ impl State {
                 third_node().or((author != origin).then_some(rewind))
             }
             Push::InSequence | Push::Rewinding => {
-                // A silent link has no backlog with which a larger fetch would compete.
-                let is_due = |it: &Remedy| {
-                    is_awaited && stream.is_push_silent(round) && matches!(it, Remedy::Fetch(..))
-                };
+                // A silent link has no backlog with which a larger fetch would compete. The leader
+                // must not let one author's backlog delay the calls of all other nodes.
+                let is_urgent = is_awaited && (stream.is_push_silent(round) || self.is_leader());
+                let is_due = |it: &Remedy| is_urgent && matches!(it, Remedy::Fetch(..));
                 hedge().or_else(|| third_node().filter(is_due))
             }
         }

@@ -12,7 +12,7 @@ use headcount_cluster::{GoneReason, NodeId, Origin, WallMs};
 use crate::collections::blob::Blob;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::format::wire::{self, Frame, KnownVersions};
-use crate::protocol::atomic::CallRequest;
+use crate::protocol::atomic::{CallRequest, WaitRequest};
 use crate::protocol::peers::{CompareRequest, Handshake};
 use crate::protocol::{State, StateEvent};
 use crate::replica::store::authors::OriginStatus;
@@ -118,7 +118,7 @@ impl State {
     }
 
     /// Handles a frame without trailing data. It comes from a peer, or from this node when it is a
-    /// key's home node itself.
+    /// leader itself.
     pub(crate) fn dispatch_frame(&mut self, from: Origin, frame: Frame, now: WallMs) {
         match frame {
             Frame::Hello {
@@ -177,7 +177,9 @@ impl State {
                 command,
                 after,
                 dependencies,
+                observed,
             } => {
+                let observed = self.receive_observed_writes(from, observed);
                 self.handle_call(
                     from,
                     CallRequest {
@@ -185,6 +187,7 @@ impl State {
                         command,
                         after,
                         dependencies,
+                        observed,
                     },
                 );
             }
@@ -200,7 +203,22 @@ impl State {
                 number,
                 keys,
                 since,
-            } => self.handle_wait(from, number, &keys, since, now),
+                after,
+                observed,
+            } => {
+                let observed = self.receive_observed_writes(from, observed);
+                self.handle_wait(
+                    from,
+                    number,
+                    WaitRequest {
+                        keys,
+                        since,
+                        after,
+                        observed,
+                    },
+                    now,
+                );
+            }
             Frame::CancelWait { number } => self.remove_waiter(from, number, now),
             Frame::Offer { number, key } => self.handle_offer(from, number, key),
             Frame::Status(status) => self.handle_status(from, *status),

@@ -104,10 +104,6 @@ pub(crate) enum EnqueueOutcome {
 #[derive(Debug)]
 enum OutboxItem {
     Frame(Vec<u8>),
-    /// Later items wait until this local operation has been sent.
-    Barrier {
-        after: u64,
-    },
     /// Discards all interest sent earlier. This node's names follow, with version zero.
     InterestReset,
     /// The rest of those names, which are read when they are sent. Later changes are queued behind
@@ -132,7 +128,6 @@ impl OutboxItem {
         match self {
             Self::Topic(item) => Some(item),
             Self::Frame(_)
-            | Self::Barrier { .. }
             | Self::InterestReset
             | Self::InterestScan { .. }
             | Self::Interest { .. }
@@ -439,9 +434,7 @@ impl PeerOutbox {
     /// When the next item may be sent; `None` if the queue is empty.
     pub(crate) fn due(&self) -> Option<Due> {
         self.items.front().map(|item| match item {
-            OutboxItem::Topic(TopicItem::Message { after, .. }) | OutboxItem::Barrier { after } => {
-                Due::After(*after)
-            }
+            OutboxItem::Topic(TopicItem::Message { after, .. }) => Due::After(*after),
             OutboxItem::Frame(_)
             | OutboxItem::InterestReset
             | OutboxItem::InterestScan { .. }
@@ -459,7 +452,7 @@ impl PeerOutbox {
         frame_bytes: usize,
         topics: &Topics,
     ) -> Option<Vec<u8>> {
-        while self.move_to_chunk_queue(before) || self.pass_barrier(before) {}
+        while self.move_to_chunk_queue(before) {}
         let frame = match self.items.front_mut()? {
             OutboxItem::Frame(frame) => {
                 let frame = std::mem::take(frame);
@@ -479,7 +472,6 @@ impl PeerOutbox {
             OutboxItem::Topic(TopicItem::Message { .. }) => {
                 self.take_messages(before, frame_bytes)?
             }
-            OutboxItem::Barrier { .. } => return None,
         };
         self.record_overtake(frame.len());
         self.request_receipt_if_due();
@@ -491,17 +483,6 @@ impl PeerOutbox {
     fn pop_topic_item(&mut self) -> Option<TopicItem> {
         self.messages -= 1;
         self.items.pop_front()?.into_topic_item()
-    }
-
-    /// Makes the items that are queued next follow a local operation.
-    pub(crate) fn wait_for_op(&mut self, after: u64) {
-        self.items.push_back(OutboxItem::Barrier { after });
-    }
-
-    fn pass_barrier(&mut self, before: u64) -> bool {
-        let is_passed =
-            |item: &mut _| matches!(item, OutboxItem::Barrier { after } if *after < before);
-        self.items.pop_front_if(is_passed).is_some()
     }
 
     /// Records that a frame overtook the chunk queue.
