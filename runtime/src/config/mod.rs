@@ -153,12 +153,12 @@ pub struct Config {
     /// How long the ephemeral entries of a Redis client stay visible after it has lost its
     /// connection or its node, at most 10 min. Should be the same on all nodes. Default 5 s.
     pub client_grace: Duration,
-    /// The condition under which a key's home node executes atomic commands. Must be the same on
-    /// all nodes. Default [`HomeRequires::Majority`].
+    /// Whether a side of a partition that has no majority waits, or proceeds after 30 seconds. Must
+    /// be the same on all nodes. Default [`HomeRequires::Majority`].
     pub home_requires: HomeRequires,
-    /// The names of the voters, at most 31. If `home_requires` is [`HomeRequires::Majority`], more
-    /// than half of them must agree. Choose a small, odd number of permanent nodes. Default: none,
-    /// so the cluster chooses up to five nodes.
+    /// The names of the voters, at most 31. More than half of them must agree, so this cannot be
+    /// combined with [`HomeRequires::Any`]. Choose a small, odd number of permanent nodes. Default:
+    /// none, so the cluster chooses up to five nodes.
     pub voters: Vec<String>,
     /// Settings of the Redis protocol server. Default: disabled.
     pub resp: RespConfig,
@@ -404,10 +404,7 @@ impl Config {
         let refuse =
             |given: String, allowed: &str| Err(ConfigError::bad_value("voters", given, allowed));
         if !self.voters.is_empty() && self.home_requires != HomeRequires::Majority {
-            return refuse(
-                "set".to_owned(),
-                "left unset unless `home_requires` is majority",
-            );
+            return refuse("set".to_owned(), "left unset if `home_requires` is any");
         }
         let mut voters = BTreeSet::new();
         for name in &self.voters {
@@ -488,7 +485,7 @@ mod tests {
             ("limits.grace", |c| c.limits.grace = Duration::from_secs(5)),
             ("limits.cluster_size", |c| c.limits.cluster_size = 3),
             ("limits.home_requires", |c| {
-                c.limits.home_requires = HomeRequires::Majority;
+                c.limits.home_requires = HomeRequires::Any;
             }),
             ("name", |c| c.name = Some("with space".into())),
             ("name", |c| c.name = Some(String::new())),
@@ -516,15 +513,12 @@ mod tests {
                 c.detection_time = Duration::from_millis(399);
             }),
             ("grace", |c| c.grace = Duration::ZERO),
-            ("voters", |c| c.voters = vec!["a".into()]),
             ("voters", |c| {
-                (c.home_requires, c.voters) = (HomeRequires::Majority, vec!["with space".into()]);
+                (c.home_requires, c.voters) = (HomeRequires::Any, vec!["a".into()]);
             }),
+            ("voters", |c| c.voters = vec!["with space".into()]),
             ("voters", |c| {
-                (c.home_requires, c.voters) = (
-                    HomeRequires::Majority,
-                    (0..32).map(|n| n.to_string()).collect(),
-                );
+                c.voters = (0..32).map(|n| n.to_string()).collect()
             }),
             ("gossip_interval", |c| {
                 c.gossip_interval = Duration::from_millis(49);

@@ -755,7 +755,7 @@ mod tests {
             Field::Keys(_) => list("AQIDBAUGBwgJCgsMDQ4PEBESExQVFhcYGRobHB0eHyA="),
             Field::Texts(_) | Field::Secrets(_) => list("other"),
             Field::KeyMode(_) => quoted("accept"),
-            Field::HomeRequires(_) => quoted("majority"),
+            Field::HomeRequires(_) => quoted("any"),
             Field::RespMode(_) => quoted("primary"),
             Field::Backend(_) => quoted("redis://127.0.0.1:1"),
             Field::Duration(..) => quoted("777ms"),

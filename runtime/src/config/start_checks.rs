@@ -7,7 +7,7 @@
 use headcount_cluster::ClusterConfig;
 
 use super::setting::discarded_settings;
-use super::{Config, ConfigError, HomeRequires, Interface, RespMode};
+use super::{Config, ConfigError, Interface, RespMode};
 
 impl Config {
     /// `cluster` is the result of [`cluster_config`](Self::cluster_config).
@@ -52,8 +52,7 @@ impl Config {
         let resp = &self.resp;
         let has_key = !self.keys.is_empty() || self.keys_file.is_some();
         // It then executes the commands of other nodes' clients, as their users.
-        let can_be_primary =
-            resp.mode == RespMode::Primary || self.home_requires == HomeRequires::Majority;
+        let can_be_primary = resp.mode == RespMode::Primary;
         let (is_set, needed) = match key {
             "key_mode" => (has_key, "`keys` or `keys_file`"),
             "http_token" => (self.http.is_some(), "`http`"),
@@ -136,13 +135,12 @@ mod tests {
             ("key_mode = 'send'", KEYS),
             ("http_token = '0123456789abcdef'", "http = '127.0.0.1:0'"),
             ("require_join = true", "seeds = ['127.0.0.1:1']"),
-            ("voters = ['a']", "home_requires = 'majority'"),
             ("resp.advertise = 'a.test'", TCP),
             (TLS, TCP),
             (&format!("{TLS}\n{UNIX}"), TCP),
             ("resp.password = 'secret'", UNIX),
             ("resp.users = ['web:secret']", "resp.mode = 'primary'"),
-            ("resp.acl_file = 'users.acl'", "home_requires = 'majority'"),
+            ("resp.acl_file = 'users.acl'", TCP),
             ("resp.max_connections = 1", TCP),
             ("resp.max_unread_bytes = '1MiB'", TCP),
             ("resp.idle_timeout = '1s'", UNIX),

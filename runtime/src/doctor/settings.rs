@@ -111,12 +111,7 @@ fn covers(bound: IpAddr, other: IpAddr) -> bool {
 pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> {
     let has_key = !config.keys.is_empty() || config.keys_file.is_some();
     let is_primary_mode = config.resp.mode == RespMode::Primary;
-    let is_majority = config.home_requires == HomeRequires::Majority;
-    let votes = if config.voters.is_empty() {
-        config.cluster_size
-    } else {
-        config.voters.len()
-    };
+    let may_proceed = config.home_requires == HomeRequires::Any;
     let checks = [
         (
             !has_key,
@@ -164,17 +159,24 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
             ),
         ),
         (
-            is_primary_mode && !is_majority && config.cluster_size != 1,
+            may_proceed && config.cluster_size != 1,
             Finding::note(
-                "with home_requires = \"any\", a crash can lose acknowledged writes, and each side of a partition has a primary",
-                "For job queues and locks, use \"majority\". Changing it takes a full cluster shutdown.",
+                "with home_requires = \"any\", both sides of a long partition grant locks, seats and jobs",
+                "Remove that setting unless the game can tolerate that. Changing it takes a full cluster shutdown.",
             ),
         ),
         (
-            is_majority && votes == 2,
+            config.voters.len() == 2,
             Finding::problem(
-                "a majority of two nodes is lost when either fails",
-                "Use three nodes.",
+                "a majority of two named voters is lost when either fails",
+                "Name three voters, or remove `voters`.",
+            ),
+        ),
+        (
+            !may_proceed && config.voters.is_empty() && config.cluster_size == 2,
+            Finding::note(
+                "with two nodes, atomic commands wait for an operator if the leader's machine vanishes",
+                "Use three nodes on three machines.",
             ),
         ),
     ];

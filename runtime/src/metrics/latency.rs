@@ -35,7 +35,7 @@ impl Latency {
             ),
             (
                 "headcount_atomic_wait_duration_seconds",
-                "Time that atomic commands waited for their home node or a majority.",
+                "Time that atomic commands waited for the leader and a majority.",
                 self.atomic_waits,
             ),
             (

@@ -24,7 +24,6 @@ use proptest::sample::{Index, select};
 use super::format::{self, CONSENSUS, COPIES, DATA, ParsedFile, Signature};
 use super::free_space::SharedBudget;
 use super::{ConsensusFile, CopiesFile, DiskError, DiskStorage, StorageOp};
-use crate::HomeRequires;
 use crate::backup::Backup;
 use crate::config::Limits;
 
@@ -170,10 +169,8 @@ fn with_bounded_memory<T>(load: impl FnOnce() -> T) -> T {
     result.unwrap().unwrap_or_else(|panic| resume_unwind(panic))
 }
 
-fn load_data(file: &[u8], home_requires: HomeRequires) -> Result<State, DiskError> {
-    let mut limits = Limits::default();
-    limits.home_requires = home_requires;
-    let mut restore = Restore::new(member().node, limits, NOW, 1);
+fn load_data(file: &[u8]) -> Result<State, DiskError> {
+    let mut restore = Restore::new(member().node, Limits::default(), NOW, 1);
     let storage = MemoryFile::boxed(file);
     with_bounded_memory(|| block_on(super::read(storage.clone(), &config(), &mut restore)))
         .inspect_err(|_| assert!(storage.ops.lock().is_empty(), "a refused file was changed"))?;
@@ -207,7 +204,7 @@ fn load_copies(file: &[u8]) -> Result<Vec<u8>, DiskError> {
 
 /// Returns the records with which the node replaces the file.
 fn load_consensus(file: &[u8], data: Sample) -> Vec<u8> {
-    let mut state = load_data(&data.intact(), HomeRequires::Majority).unwrap();
+    let mut state = load_data(&data.intact()).unwrap();
     let budget = SharedBudget::default();
     with_bounded_memory(|| {
         let file = block_on(ConsensusFile::load(
@@ -235,7 +232,7 @@ fn run_briefly(state: &mut State) {
 #[test]
 fn the_samples_load_without_damage() {
     for sample in DATA_FILES {
-        load_data(&sample.intact(), HomeRequires::Any).unwrap();
+        load_data(&sample.intact()).unwrap();
         assert!(!load_backup(&sample.intact()).unwrap().keys().is_empty());
     }
     assert!(!load_copies(&COPIES_FILE.intact()).unwrap().is_empty());
@@ -274,11 +271,11 @@ proptest! {
         sample in select(DATA_FILES), block in any::<Index>(), damage in damage(),
     ) {
         let file = sample.with_damaged_records(block, &damage);
-        match load_data(&file, HomeRequires::Any) {
+        match load_data(&file) {
             Ok(mut state) => run_briefly(&mut state),
             Err(DiskError::Damaged { at, is_whole_before, .. }) => {
                 // The error advises truncation exactly if that helps.
-                prop_assert_eq!(load_data(&file[..at], HomeRequires::Any).is_ok(), is_whole_before);
+                prop_assert_eq!(load_data(&file[..at]).is_ok(), is_whole_before);
             }
             Err(error) => panic!("{error}"),
         }
@@ -321,7 +318,7 @@ proptest! {
         let records = load_consensus(&log.with_damaged_records(block, &damage), data);
         let mut stored = StoredLog::default();
         prop_assert_eq!(stored.read(&records), Ok(()));
-        let mut restarted = load_data(&data.intact(), HomeRequires::Majority).unwrap();
+        let mut restarted = load_data(&data.intact()).unwrap();
         prop_assert!(restarted.open_log(stored));
     }
 }
@@ -331,12 +328,12 @@ fn a_malformed_snapshot_is_refused_unless_it_came_from_a_peer() {
     // A chunk with a part of an unknown kind, and the end of a snapshot that covers nothing.
     let snapshot = vec![2, 1, 99, 3, 0, 0, 0];
     let own = BACKUP.rewritten(|it| *it = vec![snapshot.clone(), Vec::new()]);
-    assert!(load_data(&own, HomeRequires::Any).is_err());
+    assert!(load_data(&own).is_err());
     assert!(load_backup(&own).is_err());
 
     // The running node has dropped this one too, after it had written it to its file.
     let received = BACKUP.rewritten(|it| it.push(snapshot));
-    assert!(load_data(&received, HomeRequires::Any).is_ok());
+    assert!(load_data(&received).is_ok());
     assert!(load_backup(&received).is_ok());
 }
 
@@ -353,7 +350,7 @@ fn record(numbers: &[u64]) -> Vec<u8> {
 fn a_stream_beyond_the_highest_sequence_number_is_refused() {
     for (seq, is_valid) in [(MAX_SEQUENCE, true), (MAX_SEQUENCE + 1, false)] {
         let file = BACKUP.rewritten(|it| it.push(record(&[1, 7, seq])));
-        assert_eq!(load_data(&file, HomeRequires::Any).is_ok(), is_valid);
+        assert_eq!(load_data(&file).is_ok(), is_valid);
     }
 }
 
