@@ -47,7 +47,7 @@ pub(super) fn member(index: usize, incarnation: u64) -> Member {
 }
 
 impl World {
-    /// Nodes that know each other and are linked.
+    /// Nodes that know each other and are linked. The first is the leader.
     pub(super) fn new(count: usize) -> Self {
         Self::with_limits(count, &Limits::default())
     }
@@ -269,7 +269,7 @@ impl World {
 
     /// Delivers frames until none is in flight. No time passes.
     pub(super) fn flush(&mut self) {
-        for node in self.nodes.iter_mut().filter(|it| it.requires_majority()) {
+        for node in &mut self.nodes {
             node.drive_atomic(self.now);
         }
         loop {

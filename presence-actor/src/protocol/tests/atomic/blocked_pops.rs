@@ -1,14 +1,13 @@
-//! Blocking pops neither miss nor lose an element when an offer is taken or a home changes.
+//! Blocking pops neither miss nor lose an element when an offer is taken or a leader changes.
 //!
-//! A home offers an element to the longest waiter, which then claims it with a separate call. In
-//! between, the element may be taken, the home may change, or the caller may cancel. The waiter
+//! A leader offers an element to the longest waiter, which then claims it with a separate call. In
+//! between, the element may be taken, the leader may change, or the caller may cancel. The waiter
 //! must either keep its position in the queue or be removed completely.
 
 use std::time::Duration;
 
 use headcount_cluster::GoneReason;
 
-use super::faults::{key_where, keys_where};
 use super::*;
 use crate::api::local::LocalPresence;
 use crate::api::presence::Presence;
@@ -33,122 +32,96 @@ async fn an_element_delivered_to_a_dropped_pop_is_requeued() {
 #[test]
 fn a_blocked_pop_whose_offer_was_taken_is_offered_the_other_list() {
     let mut world = World::new(2);
-    let names = keys_where(2, |key| world.home(0, key) == 0);
-    world.run_until_serving(0, &[0, 1]);
-    let mut wait = world.blpop(1, &[&names[0], &names[1]]).1;
+    let names = ["first", "second"];
+    let mut wait = world.blpop(1, &[names[0], names[1]]).1;
     world.flush();
-    // The home offers the first list's element ...
-    world.push(0, &names[0], &["a"]);
+    // The leader offers the first list's element ...
+    world.push(0, names[0], &["a"]);
     // ... another caller pops it, and the other list gets one, before the claim arrives.
-    let mut other = world.call(0, pop(&names[0]));
-    assert_eq!(other.outcome(), Some(Ok(value("a"))));
-    world.push(0, &names[1], &["b"]);
-    world.settle();
+    let mut other = world.call(0, pop(names[0]));
+    world.push(0, names[1], &["b"]);
     world.settle_and_prune();
+    assert_eq!(other.outcome(), Some(Ok(value("a"))));
     let got = wait.try_recv().unwrap();
-    let remaining = world.elements(1, &names[1]);
+    let remaining = world.elements(1, names[1]);
     assert_eq!(
         got,
-        Some(Ok(Some((key(&names[1]), key("b"))))),
+        Some(Ok(Some((key(names[1]), key("b"))))),
         "blocked despite {remaining:?}"
     );
 }
 
-/// A home must not reserve an element for a waiter that is claiming another, or all waiters behind
+/// A leader must not reserve an element for a waiter that is claiming another, or all waiters behind
 /// it would hang.
 #[test]
 fn a_waiter_behind_one_whose_offer_was_taken_does_not_hang() {
     let mut world = World::new(2);
-    let names = keys_where(2, |key| world.home(0, key) == 0);
-    world.run_until_serving(0, &[0, 1]);
-    let _wait = world.blpop(1, &[&names[0], &names[1]]).1;
+    let names = ["first", "second"];
+    let _wait = world.blpop(1, &[names[0], names[1]]).1;
     world.advance(1);
-    let mut behind = world.blpop(1, &[&names[1]]).1;
+    let mut behind = world.blpop(1, &[names[1]]).1;
     world.flush();
-    world.push(0, &names[0], &["a"]);
-    let mut other = world.call(0, pop(&names[0]));
-    assert!(other.outcome().is_some());
-    world.push(0, &names[1], &["b"]);
+    world.push(0, names[0], &["a"]);
+    let mut other = world.call(0, pop(names[0]));
+    world.push(0, names[1], &["b"]);
     world.settle_and_prune();
-    let remaining = world.elements(1, &names[1]);
+    assert_eq!(other.outcome(), Some(Ok(value("a"))));
+    let remaining = world.elements(1, names[1]);
     assert!(
         behind.try_recv().unwrap().is_some() || remaining.is_empty(),
         "both are blocked although the list has {remaining:?}"
     );
 }
 
-/// The caller already waits at the new home for another key, and must still name the key that moved
-/// there.
+/// A caller that treated a former leader's reply as a registration would not be registered anywhere.
 #[test]
-fn a_key_that_moves_to_the_home_of_another_key_is_waited_for_there() {
+fn a_late_reply_from_a_former_leader_is_not_a_registration() {
     let mut world = World::new(3);
-    let moves = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 1);
-    let stays = world.key_with_home(1);
-    let mut wait = world.blpop(2, &[&moves, &stays]).1;
-    world.flush();
-    world.mark_down(0);
-    world.run_rounds_on(&[1, 2], 10);
-    world.push(2, &moves, &["a"]);
-    world.run_rounds_on(&[1, 2], 30);
-    let remaining = world.elements(1, &moves);
-    assert_eq!(
-        wait.try_recv().unwrap(),
-        Some(Ok(Some((key(&moves), key("a"))))),
-        "blocked despite {remaining:?}"
-    );
-}
-
-/// A caller that treated a former home's reply as a registration would not be registered anywhere.
-#[test]
-fn a_late_reply_from_a_former_home_is_not_a_registration() {
-    let mut world = World::new(3);
-    let name = world.key_with_home(1);
-    let mut wait = world.blpop(0, &[&name]).1;
-    world.send_to(0, 1);
-    world.set_status(0, 1, false); // for a moment
-    world.transmit(1, usize::MAX);
-    while world.deliver(1, 0, false) {}
-    world.set_status(0, 1, true);
+    let mut wait = world.blpop(1, &[KEY]).1;
+    world.commit_without_caller();
+    world.set_status(1, 0, false); // for a moment
+    world.deliver_all(0, 1);
+    world.set_status(1, 0, true);
     world.settle();
-    world.push(2, &name, &["a"]);
+    world.push(2, KEY, &["a"]);
     world.settle_and_prune();
-    let remaining = world.elements(1, &name);
+    let remaining = world.elements(1, KEY);
     assert_eq!(
         wait.try_recv().unwrap(),
-        Some(Ok(Some((key(&name), key("a"))))),
+        Some(Ok(Some((key(KEY), key("a"))))),
         "blocked despite {remaining:?}"
     );
 }
 
-/// An overloaded home rejects its own claim. It must not offer and reject the element in an endless
+/// An overloaded leader rejects its own claim. It must not offer and reject the element in an endless
 /// loop.
 #[test]
-fn settle_terminates_when_the_home_has_no_room_for_its_own_claim() {
+fn settle_terminates_when_the_leader_has_no_room_for_its_own_claim() {
     let mut world = World::new(2);
-    let name = world.key_with_home(0);
     world.settle();
     let caller = world.origin(1);
-    // The home has no lease: node 1 sends only requests.
+    // No round is confirmed: node 1 sends only requests.
+    world.call(0, incr("in flight"));
     for number in 1..=MAX_PARKED_COMMANDS as u64 {
-        world.nodes[0].enqueue_for_test(caller, number, pop(&name));
+        world.nodes[0].enqueue_for_test(caller, number, pop(KEY));
     }
     let now = world.now;
     let (_, mut outcome) = world.nodes[0]
-        .begin_blocking_pop(End::Left, &[name.as_bytes()], now)
+        .begin_blocking_pop(End::Left, &[KEY.as_bytes()], now)
         .unwrap();
     world.nodes[0]
         .replica
         .push(
             crate::Owner::SHARED,
             End::Right,
-            name.as_bytes(),
+            KEY.as_bytes(),
             &[b"a"],
             now,
         )
         .unwrap();
     world.settle_calls(0); // must terminate
     assert_eq!(outcome.try_recv().unwrap(), None, "it waits for room");
-    assert_eq!(world.elements(0, &name), ["a"]);
+    assert_eq!(world.elements(0, KEY), ["a"]);
 }
 
 /// Waiters that a node registered with itself under its former origin must be removed from the
@@ -156,8 +129,7 @@ fn settle_terminates_when_the_home_has_no_room_for_its_own_claim() {
 #[test]
 fn a_reincarnated_node_leaves_no_waiter_behind() {
     let mut world = World::new(2);
-    let name = world.key_with_home(0);
-    let (number, outcome) = world.blpop(0, &[&name]);
+    let (number, outcome) = world.blpop(0, &[KEY]);
     world.flush();
     let (old, now) = (world.members[0].clone(), world.now);
     world.reincarnate(0);
@@ -175,16 +147,14 @@ fn a_reincarnated_node_leaves_no_waiter_behind() {
 #[test]
 fn a_stale_claim_does_not_end_a_wait_that_has_no_offer() {
     let mut world = World::new(3);
-    let name = world.key_with_home(0);
-    world.run_until_serving(0, &[0, 1, 2]);
-    let (_, mut first) = world.blpop(2, &[&name]);
+    let (_, mut first) = world.blpop(2, &[KEY]);
     world.run_rounds(1);
-    let (wait, mut second) = world.blpop(1, &[&name]);
+    let (wait, mut second) = world.blpop(1, &[KEY]);
     world.run_rounds(1);
-    world.push(0, &name, &["a"]); // it is offered to 2
+    world.push(0, KEY, &["a"]); // it is offered to 2
     let command = AtomicCommand::Pop {
         end: End::Left,
-        key: key(&name),
+        key: key(KEY),
         wait: Some(wait),
     };
     world.inject_frame(
@@ -195,23 +165,24 @@ fn a_stale_claim_does_not_end_a_wait_that_has_no_offer() {
             command,
             after: 0,
             dependencies: Vec::new(),
+            observed: Vec::new(),
         },
     );
-    assert!(
-        world.elements(0, &name).is_empty(),
-        "taken for 1, which does not wait for it any more"
-    );
+    // It is popped for 1, which does not wait for that call, and is requeued.
+    world.exchange(&[0, 1]);
+    assert!(world.nodes[1].last_seq() > 0);
+    assert_eq!(second.try_recv(), Ok(None));
     world.settle();
     assert!(
         matches!(first.try_recv(), Ok(Some(Ok(Some(_))))),
         "the element was requeued"
     );
-    world.push(0, &name, &["b"]);
+    world.push(0, KEY, &["b"]);
     world.settle();
     assert!(
         matches!(second.try_recv(), Ok(Some(Ok(Some(_))))),
         "blocked despite {:?}",
-        world.elements(0, &name)
+        world.elements(0, KEY)
     );
 }
 
@@ -219,13 +190,12 @@ fn a_stale_claim_does_not_end_a_wait_that_has_no_offer() {
 fn a_blocked_pop_tries_once_however_short_its_timeout() {
     for (pusher, expected) in [(Some(0), Some("a")), (Some(1), Some("a")), (None, None)] {
         let mut world = World::new(2);
-        let name = world.key_with_home(0);
-        pusher.inspect(|node| world.push(*node, &name, &["a"]));
-        let (number, mut wait) = world.blpop(1, &[&name]);
+        pusher.inspect(|node| world.push(*node, KEY, &["a"]));
+        let (number, mut wait) = world.blpop(1, &[KEY]);
         world.nodes[1].time_out_blocking_pop(number);
         assert_eq!(wait.try_recv(), Ok(None));
         world.flush();
-        let expected = expected.map(|value| (key(&name), key(value)));
+        let expected = expected.map(|value| (key(KEY), key(value)));
         assert_eq!(wait.try_recv(), Ok(Some(Ok(expected))));
         world.settle();
         world.assert_no_open_calls();
@@ -234,7 +204,7 @@ fn a_blocked_pop_tries_once_however_short_its_timeout() {
 
 #[test]
 fn a_blocked_pop_that_times_out_reports_no_empty_list_while_nothing_can_be_committed() {
-    let mut world = with_majority(3);
+    let mut world = World::new(3);
     world.mark_down(2);
     world.push(0, "jobs", &["job"]);
     world.flush();

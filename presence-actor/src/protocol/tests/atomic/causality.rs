@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use headcount_cluster::GoneReason;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng};
 
-use super::faults::{InFlightFrame, ROUND_MS, key_where, keys_where};
+use super::faults::{InFlightFrame, ROUND_MS};
 use super::*;
-use crate::format::wire::MAX_DEPENDENCIES;
 use crate::protocol::tests::world::drain;
 use crate::pubsub::{Event, Mailbox};
 
-const HOME: usize = 0;
-const OTHER_HOME: usize = 1;
+const LEADER: usize = 0;
+const FOLLOWER: usize = 1;
 const FIRST: usize = 2;
 const NEXT: usize = 3;
-const ALL: [usize; 4] = [HOME, OTHER_HOME, FIRST, NEXT];
+const ALL: [usize; 4] = [LEADER, FOLLOWER, FIRST, NEXT];
+
+const LOCK: &str = "lock";
 
 const YES: Option<Result<AtomicReply>> = Some(Ok(AtomicReply::Flag(true)));
 const NO: Option<Result<AtomicReply>> = Some(Ok(AtomicReply::Flag(false)));
@@ -40,15 +40,10 @@ fn release(lock: &str) -> AtomicCommand {
 }
 
 impl World {
-    /// Executes a command while only the caller and one other node exchange frames.
-    fn call_via(
-        &mut self,
-        caller: usize,
-        home: usize,
-        command: AtomicCommand,
-    ) -> Option<Result<AtomicReply>> {
+    /// Executes a command while only the caller, the leader and one follower exchange frames.
+    fn call_via(&mut self, caller: usize, command: AtomicCommand) -> Option<Result<AtomicReply>> {
         let mut call = self.call(caller, command);
-        self.exchange(&[caller, home]);
+        self.exchange(&[caller, LEADER, FOLLOWER]);
         call.outcome()
     }
 
@@ -58,18 +53,11 @@ impl World {
     }
 }
 
-/// Lets both homes serve. Returns a key of each.
-fn start_homes(world: &mut World) -> (String, String) {
-    world.run_until_serving(HOME, &ALL);
-    world.run_until_serving(OTHER_HOME, &ALL);
-    (world.key_with_home(HOME), world.key_with_home(OTHER_HOME))
-}
-
-/// `FIRST` writes under the lock and releases it. Only the home has received that.
-fn write_under_lock(world: &mut World, lock: &str) {
-    assert_eq!(world.call_via(FIRST, HOME, acquire(lock)), YES);
+/// `FIRST` writes under the lock and releases it. `NEXT` has not received that.
+fn write_under_lock(world: &mut World) {
+    assert_eq!(world.call_via(FIRST, acquire(LOCK)), YES);
     world.set(FIRST, "gold", "7");
-    assert_eq!(world.call_via(FIRST, HOME, release(lock)), YES);
+    assert_eq!(world.call_via(FIRST, release(LOCK)), YES);
 }
 
 /// In this and the following tests no time passes and the link from the writer delivers nothing, so
@@ -84,10 +72,9 @@ fn the_next_holder_sees_the_writes_of_the_previous_one() {
     ];
     for fault in faults {
         let mut world = World::new(4);
-        let (lock, _) = start_homes(&mut world);
-        write_under_lock(&mut world, &lock);
+        write_under_lock(&mut world);
         fault(&mut world);
-        assert_eq!(world.call_via(NEXT, HOME, acquire(&lock)), YES);
+        assert_eq!(world.call_via(NEXT, acquire(LOCK)), YES);
         assert_eq!(world.get_number(NEXT, "gold"), 7);
     }
 }
@@ -95,57 +82,55 @@ fn the_next_holder_sees_the_writes_of_the_previous_one() {
 #[test]
 fn a_plain_del_releases_a_lock_with_its_data() {
     let mut world = World::new(4);
-    let (lock, _) = start_homes(&mut world);
-    assert_eq!(world.call_via(FIRST, HOME, acquire(&lock)), YES);
+    assert_eq!(world.call_via(FIRST, acquire(LOCK)), YES);
     world.set(FIRST, "gold", "7");
-    world.del(FIRST, &lock);
-    world.exchange(&[FIRST, HOME]);
-    assert_eq!(world.call_via(NEXT, HOME, acquire(&lock)), YES);
+    world.del(FIRST, LOCK);
+    world.exchange(&[FIRST, LEADER]);
+    assert_eq!(world.call_via(NEXT, acquire(LOCK)), YES);
     assert_eq!(world.get_number(NEXT, "gold"), 7);
 }
 
 #[test]
-fn the_next_holder_sees_what_another_home_wrote_for_the_previous_one() {
-    for holder in [FIRST, HOME] {
+fn the_next_holder_sees_what_the_leader_wrote_for_the_previous_one() {
+    for holder in [FIRST, LEADER] {
         let mut world = World::new(4);
-        let (lock, counter) = start_homes(&mut world);
-        assert_eq!(world.call_via(holder, HOME, acquire(&lock)), YES);
+        let counter = "counter";
+        assert_eq!(world.call_via(holder, acquire(LOCK)), YES);
         assert_eq!(
-            world.call_via(holder, OTHER_HOME, incr(&counter)),
+            world.call_via(holder, incr(counter)),
             Some(Ok(AtomicReply::Number(1)))
         );
-        assert_eq!(world.call_via(holder, HOME, release(&lock)), YES);
-        assert_eq!(world.call_via(NEXT, HOME, acquire(&lock)), YES);
-        assert_eq!(world.get_number(NEXT, &counter), 1, "held by n{holder}");
+        assert_eq!(world.call_via(holder, release(LOCK)), YES);
+        assert_eq!(world.call_via(NEXT, acquire(LOCK)), YES);
+        assert_eq!(world.get_number(NEXT, counter), 1, "held by n{holder}");
     }
 }
 
 #[test]
-fn a_consumer_sees_what_a_home_wrote_for_the_producer() {
+fn a_consumer_sees_what_a_leader_wrote_for_the_producer() {
     let mut world = World::new(4);
-    let (queue, counter) = start_homes(&mut world);
+    let (queue, counter) = ("queue", "counter");
     assert_eq!(
-        world.call_via(FIRST, OTHER_HOME, incr(&counter)),
+        world.call_via(FIRST, incr(counter)),
         Some(Ok(AtomicReply::Number(1)))
     );
-    world.push(FIRST, &queue, &["job"]);
-    world.exchange(&[FIRST, HOME]);
-    let (_, mut popped) = world.blpop(NEXT, &[&queue]);
-    world.exchange(&[NEXT, HOME]);
+    world.push(FIRST, queue, &["job"]);
+    world.exchange(&[FIRST, LEADER]);
+    let (_, mut popped) = world.blpop(NEXT, &[queue]);
+    world.exchange(&[NEXT, LEADER, FOLLOWER]);
     assert_eq!(
         popped.try_recv(),
-        Ok(Some(Ok(Some((key(&queue), key("job"))))))
+        Ok(Some(Ok(Some((key(queue), key("job"))))))
     );
-    assert_eq!(world.get_number(NEXT, &counter), 1);
+    assert_eq!(world.get_number(NEXT, counter), 1);
 }
 
 #[test]
 fn a_reply_that_writes_nothing_synchronises_too() {
     let mut world = World::new(4);
-    let (flag, _) = start_homes(&mut world);
     world.set(FIRST, "gold", "7");
-    assert_eq!(world.call_via(FIRST, HOME, acquire(&flag)), YES);
-    assert_eq!(world.call_via(NEXT, HOME, acquire(&flag)), NO);
+    assert_eq!(world.call_via(FIRST, acquire(LOCK)), YES);
+    assert_eq!(world.call_via(NEXT, acquire(LOCK)), NO);
     assert_eq!(world.get_number(NEXT, "gold"), 7);
 }
 
@@ -153,124 +138,89 @@ fn a_reply_that_writes_nothing_synchronises_too() {
 #[test]
 fn a_held_reply_is_void_once_its_call_is_sent_again() {
     let mut world = World::new(4);
-    let (lock, _) = start_homes(&mut world);
-    assert_eq!(world.call_via(FIRST, HOME, acquire(&lock)), YES);
-    let mut call = world.call(NEXT, acquire(&lock));
-    world.deliver_all(NEXT, HOME);
-    world.deliver_all_but_ops(HOME, NEXT);
+    assert_eq!(world.call_via(FIRST, acquire(LOCK)), YES);
+    let mut call = world.call(NEXT, acquire(LOCK));
+    world.deliver_all(NEXT, LEADER);
+    world.exchange(&[LEADER, FOLLOWER, FIRST]);
+    world.deliver_all_but_ops(LEADER, NEXT);
     assert_eq!(call.outcome(), None);
-    world.cut(HOME, NEXT);
-    assert_eq!(world.call_via(FIRST, HOME, release(&lock)), YES);
-    world.link(HOME, NEXT);
+    world.cut(LEADER, NEXT);
+    assert_eq!(world.call_via(FIRST, release(LOCK)), YES);
+    world.link(LEADER, NEXT);
     world.settle_and_prune();
     assert_eq!(call.outcome(), YES);
     world.assert_no_open_calls();
 }
 
 #[test]
-fn a_new_home_passes_on_what_was_written_under_its_predecessor() {
+fn a_new_leader_passes_on_what_was_written_under_its_predecessor() {
     let mut world = World::new(4);
-    start_homes(&mut world);
-    let lock = key_where(|key| {
-        world.home(HOME, key) == HOME && world.home_among(&ALL[1..], key) == OTHER_HOME
-    });
     world.cut(FIRST, NEXT);
-    write_under_lock(&mut world, &lock);
-    world.exchange(&[HOME, OTHER_HOME]);
-    world.remove_node(HOME, GoneReason::Left, &ALL[1..]);
-    world.advance(2_000);
-    for _ in 0..10 {
-        // Grants to the former home expire, and no anti-entropy reaches the next holder.
-        world.gossip_undelivered(&ALL[1..]);
-        world.take_sent(OTHER_HOME, NEXT);
-        world.take_sent(NEXT, OTHER_HOME);
-    }
-    let mut call = world.call(NEXT, acquire(&lock));
-    world.exchange(&ALL[1..]);
+    write_under_lock(&mut world);
+    world.mark_down(LEADER);
+    let mut call = world.call(NEXT, acquire(LOCK));
+    world.run_rounds_on(&ALL[1..], 10);
     assert_eq!(call.outcome(), YES);
     assert_eq!(world.get_number(NEXT, "gold"), 7);
 }
 
 #[test]
 fn a_majority_that_confirms_a_release_has_the_holders_writes() {
-    let mut world = with_majority(3);
-    world.run_until_serving(HOME, &ALL[..3]);
-    let lock = world.key_with_home(HOME);
-    let mut call = world.call(FIRST, acquire(&lock));
+    let mut world = World::new(3);
+    let mut call = world.call(FIRST, acquire(LOCK));
     world.flush();
     assert_eq!(call.outcome(), YES);
     world.set(FIRST, "gold", "7");
-    world.call(FIRST, release(&lock));
-    world.deliver_all(FIRST, HOME);
-    world.exchange(&[HOME, OTHER_HOME]);
-    assert_eq!(world.get(OTHER_HOME, &lock), None);
-    assert_eq!(world.get_number(OTHER_HOME, "gold"), 7);
+    world.call(FIRST, release(LOCK));
+    world.deliver_all(FIRST, LEADER);
+    world.exchange(&[LEADER, FOLLOWER]);
+    assert_eq!(world.get(FOLLOWER, LOCK), None);
+    assert_eq!(world.get_number(FOLLOWER, "gold"), 7);
 }
 
 /// The leader's ordinary writes are in another stream than its rounds, which may overtake them.
 #[test]
 fn a_plain_del_on_the_leader_releases_a_lock_with_its_data() {
-    let mut world = with_majority(3);
-    world.run_until_serving(HOME, &ALL[..3]);
-    let lock = world.key_with_home(HOME);
-    let mut call = world.call(HOME, acquire(&lock));
+    let mut world = World::new(3);
+    let mut call = world.call(LEADER, acquire(LOCK));
     world.flush();
     assert_eq!(call.outcome(), YES);
-    world.set(HOME, "gold", "7");
-    world.del(HOME, &lock);
-    let delayed = world.take_sent(HOME, FIRST);
-    let mut call = world.call(FIRST, acquire(&lock));
-    world.exchange(&[FIRST, HOME]);
+    world.set(LEADER, "gold", "7");
+    world.del(LEADER, LOCK);
+    let delayed = world.take_sent(LEADER, FIRST);
+    let mut call = world.call(FIRST, acquire(LOCK));
+    world.exchange(&[FIRST, LEADER]);
     assert_eq!(call.outcome(), None);
     for frame in &delayed {
         world.deliver_frame(frame);
     }
-    world.exchange(&[FIRST, HOME]);
+    world.exchange(&[FIRST, LEADER]);
     assert_eq!(call.outcome(), YES);
     assert_eq!(world.get_number(FIRST, "gold"), 7);
 }
 
 #[test]
-fn uncontended_commands_add_no_operation_and_wait_for_no_third_node() {
+fn uncontended_commands_add_no_operation() {
     let mut world = World::new(4);
-    let (lock, _) = start_homes(&mut world);
-    write_under_lock(&mut world, &lock);
-    let before = world.nodes[HOME].last_seq();
+    write_under_lock(&mut world);
+    let term = world.nodes[LEADER].current_leader().unwrap().writes_as;
+    let before = world.nodes[LEADER].origins.applied(term);
     for _ in 0..10 {
-        write_under_lock(&mut world, &lock);
+        assert_eq!(world.call_via(FIRST, acquire(LOCK)), YES);
+        assert_eq!(world.call_via(FIRST, release(LOCK)), YES);
     }
-    let other = keys_where(2, |key| world.home(HOME, key) == HOME).remove(1);
-    assert_eq!(world.call_via(NEXT, HOME, acquire(&other)), YES);
-    assert_eq!(world.nodes[HOME].last_seq() - before, 21);
-    assert_eq!(
-        world.get(NEXT, "gold"),
-        None,
-        "the other key does not depend on it"
-    );
-}
-
-#[test]
-fn a_home_writes_no_fence_for_what_all_peers_have() {
-    for (rounds, operations) in [(0, 2), (6, 1)] {
-        let mut world = World::new(4);
-        let (lock, _) = start_homes(&mut world);
-        write_under_lock(&mut world, &lock);
-        world.run_rounds(rounds);
-        let before = world.nodes[HOME].last_seq();
-        assert_eq!(world.call_via(NEXT, HOME, acquire(&lock)), YES);
-        assert_eq!(world.nodes[HOME].last_seq() - before, operations);
-    }
+    assert_eq!(world.nodes[LEADER].origins.applied(term) - before, 20);
 }
 
 #[test]
 fn ended_calls_are_announced_once_in_five_rounds_unless_they_are_many() {
     for (calls_per_round, announcements) in [(1, 2), (100, 10)] {
         let mut world = World::new(4);
-        let (counter, _) = start_homes(&mut world);
+        let counter = "counter";
         let mut announced = Vec::new();
         for _ in 0..10 {
             for _ in 0..calls_per_round {
-                world.call(FIRST, incr(&counter));
+                world.call(FIRST, incr(counter));
             }
             world.flush();
             world.run_rounds(1);
@@ -281,31 +231,12 @@ fn ended_calls_are_announced_once_in_five_rounds_unless_they_are_many() {
     }
 }
 
-#[test]
-fn a_caller_of_many_homes_writes_a_fence_instead_of_naming_them_all() {
-    let nodes: Vec<usize> = (0..MAX_DEPENDENCIES + 3).collect();
-    let mut world = World::new(nodes.len());
-    for home in &nodes[1..] {
-        world.run_until_serving(*home, &nodes);
-    }
-    for home in &nodes[1..] {
-        assert_eq!(world.nodes[0].last_seq(), 0);
-        let counter = world.key_with_home(*home);
-        assert_eq!(
-            world.call_via(0, *home, incr(&counter)),
-            Some(Ok(AtomicReply::Number(1)))
-        );
-    }
-    assert_eq!(world.nodes[0].last_seq(), 1);
-}
-
 /// A counter's epoch is the sequence number of its first increment, which a fence shifts.
 #[test]
 fn a_counter_that_begins_behind_a_fence_converges() {
     for owner in [crate::Owner::SHARED, crate::Owner::NODE] {
         let mut world = World::new(4);
-        let (lock, _) = start_homes(&mut world);
-        assert_eq!(world.call_via(FIRST, HOME, acquire(&lock)), YES);
+        assert_eq!(world.call_via(FIRST, acquire(LOCK)), YES);
         world.nodes[FIRST]
             .replica
             .incrby(owner, b"gold", 5, world.now)
@@ -352,18 +283,12 @@ impl Workload {
     fn new(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let nodes = rng.random_range(4..=6);
-        let mut world = if rng.random_bool(0.3) {
-            with_majority(nodes)
-        } else {
-            World::new(nodes)
-        };
+        let mut world = World::new(nodes);
         let mailboxes = (0..nodes)
             .map(|node| world.subscribe(node, "news"))
             .collect();
         world.flush();
-        let mut names = keys_where(12, |key| world.home(HOME, key) <= OTHER_HOME);
-        let mut name = || names.swap_remove(rng.random_range(0..names.len()));
-        let [lock, queue, turns, tickets] = [name(), name(), name(), name()];
+        let [lock, queue, turns, tickets] = ["lock", "queue", "turns", "tickets"].map(String::from);
         let mut delay = || [0, 0, 1, 2, 5, 40][rng.random_range(0..6)];
         let mut links: BTreeMap<_, _> = world
             .pairs()

@@ -1,15 +1,14 @@
 //! Chaos tests: under random faults, no element is delivered twice or lost, and no call hangs.
 //!
-//! Three nodes share three lists, each with a different home. Frames are delayed, links break,
+//! Three nodes share three lists. Frames are delayed, links break,
 //! nodes pause, are marked Down and return, clocks jump, calls are abandoned and logs are cleared.
-//! The cluster then recovers, and the pushed elements are counted. The guarantees depend on which
-//! faults a run enables.
+//! The cluster then recovers, and the pushed elements are counted.
 
 use std::collections::BTreeSet;
 
 use headcount_cluster::WallMs;
 
-use super::faults::{ROUND_MS, key_where};
+use super::faults::ROUND_MS;
 use super::*;
 use crate::protocol::atomic::AtomicState;
 
@@ -20,7 +19,6 @@ const RECOVERY_ROUNDS: usize = 90;
 /// The enabled faults, in addition to delayed frames.
 #[derive(Debug, Clone, Copy)]
 struct FaultConfig {
-    home_requires: HomeRequires,
     has_voters: bool,
     /// Links break, and nodes pause, are marked Down and return.
     nodes_fail: bool,
@@ -28,7 +26,6 @@ struct FaultConfig {
 }
 
 const MAJORITY: FaultConfig = FaultConfig {
-    home_requires: HomeRequires::Majority,
     has_voters: false,
     nodes_fail: true,
     clocks_jump: false,
@@ -41,21 +38,10 @@ const MAJORITY_AND_CLOCKS: FaultConfig = FaultConfig {
     clocks_jump: true,
     ..MAJORITY
 };
-const ANY: FaultConfig = FaultConfig {
-    home_requires: HomeRequires::Any,
+const STABLE: FaultConfig = FaultConfig {
+    nodes_fail: false,
     ..MAJORITY
 };
-const ANY_AND_STABLE: FaultConfig = FaultConfig {
-    nodes_fail: false,
-    ..ANY
-};
-
-impl FaultConfig {
-    /// Whether elements are delivered at most once.
-    fn delivers_once(self) -> bool {
-        self.home_requires == HomeRequires::Majority || !self.nodes_fail
-    }
-}
 
 #[derive(Debug, Clone, Copy)]
 enum ChaosEvent {
@@ -163,7 +149,6 @@ struct BlockedCall {
 struct ChaosRun {
     faults: FaultConfig,
     world: World,
-    /// One list for each home node.
     lists: Vec<String>,
     /// How far each node's clock is ahead of the world's.
     ahead_ms: [i64; NODES],
@@ -182,7 +167,6 @@ impl ChaosRun {
             .map(|node| member(node, 1).node)
             .collect();
         let limits = Limits {
-            home_requires: faults.home_requires,
             voters,
             ..Limits::default()
         };
@@ -190,9 +174,7 @@ impl ChaosRun {
         world.run_rounds_on(&[0, 1, 2], 2);
         Self {
             faults,
-            lists: (0..NODES)
-                .map(|home| key_where(|key| world.home_among(&[0, 1, 2], key) == home))
-                .collect(),
+            lists: (0..NODES).map(|list| format!("k{list}")).collect(),
             world,
             ahead_ms: [0; NODES],
             paused: [false; NODES],
@@ -511,9 +493,7 @@ fn run_chaos(faults: FaultConfig, events: &[ChaosEvent]) {
     chaos.recover();
     let still_blocked = chaos.collect();
     chaos.assert_none_lost();
-    if faults.delivers_once() {
-        chaos.assert_exactly_once();
-    }
+    chaos.assert_exactly_once();
     chaos.assert_nothing_hangs(&still_blocked);
     chaos.world.check_invariants();
     chaos.world.assert_converged();
@@ -521,7 +501,7 @@ fn run_chaos(faults: FaultConfig, events: &[ChaosEvent]) {
 
 proptest! {
     #[test]
-    fn with_a_majority_required_elements_are_delivered_once_under_any_faults(
+    fn elements_are_delivered_once_under_any_faults(
         events in prop::collection::vec(event(), 1..300),
     ) {
         run_chaos(MAJORITY, &events);
@@ -529,7 +509,7 @@ proptest! {
 
     #[test]
     #[ignore = "slow"]
-    fn with_a_majority_required_clock_jumps_break_no_guarantee(events in prop::collection::vec(event(), 1..300)) {
+    fn clock_jumps_break_no_guarantee(events in prop::collection::vec(event(), 1..300)) {
         run_chaos(MAJORITY_AND_CLOCKS, &events);
     }
 
@@ -540,18 +520,13 @@ proptest! {
     }
 
     #[test]
-    fn without_a_majority_no_element_is_lost_under_any_faults(events in prop::collection::vec(event(), 1..300)) {
-        run_chaos(ANY, &events);
-    }
-
-    #[test]
     #[ignore = "slow"]
     fn without_node_failures_elements_are_delivered_once(events in prop::collection::vec(event(), 1..300)) {
-        run_chaos(ANY_AND_STABLE, &events);
+        run_chaos(STABLE, &events);
     }
 }
 
-/// A link may break just as the caller notifies the home that the call has ended. The caller must
+/// A link may break just as the caller notifies the leader that the call has ended. The caller must
 /// resend that, or the call stays open forever.
 #[test]
 fn a_call_abandoned_between_reply_and_confirmation_ends() {
@@ -585,7 +560,7 @@ fn a_call_abandoned_between_reply_and_confirmation_ends() {
 #[test]
 fn a_pop_for_a_dropped_waiter_is_requeued_when_learned_from_a_snapshot() {
     run_chaos(
-        ANY,
+        MAJORITY,
         &[
             ChaosEvent::Cut { a: 0, b: 1 },
             ChaosEvent::Push { node: 2, list: 0 },
@@ -631,9 +606,9 @@ fn a_pop_for_a_dropped_waiter_is_requeued_when_learned_from_a_snapshot() {
     );
 }
 
-/// A claim that two homes execute must not cost the blocking pop its queue position.
+/// A claim that two leaders execute must not cost the blocking pop its queue position.
 #[test]
-fn a_blocked_pop_whose_claim_two_homes_executed_keeps_its_position() {
+fn a_blocked_pop_whose_claim_two_leaders_executed_keeps_its_position() {
     run_chaos(
         MAJORITY_AND_CLOCKS,
         &[

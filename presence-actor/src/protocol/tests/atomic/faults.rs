@@ -7,9 +7,8 @@
 
 use bytes::Bytes;
 use headcount_cluster::GoneReason;
-use headcount_cluster::primitives::rendezvous;
 
-use super::{CallHandle, incr};
+use super::CallHandle;
 use crate::format::wire;
 use crate::format::wire::Frame;
 use crate::protocol::State;
@@ -102,19 +101,20 @@ impl World {
         self.nodes[node].replica.clock.tick(ahead);
     }
 
-    /// Runs the nodes `among` until `node` serves as a home.
-    pub(super) fn run_until_serving(&mut self, node: usize, among: &[usize]) {
-        let name = |key: &str| format!("serving:{key}");
-        let key = name(&key_where(|key| self.home(node, &name(key)) == node));
-        let mut call = self.call(node, incr(&key));
-        for _ in 0..20 {
-            self.flush();
-            if call.outcome().is_some() {
-                return;
-            }
-            self.run_rounds_on(among, 1);
+    /// Lets the leader, node 0, execute the requests of node 1 and commit them with node 2. Node 1
+    /// receives nothing.
+    pub(super) fn commit_without_caller(&mut self) {
+        self.deliver_all(1, 0);
+        self.exchange(&[0, 2]);
+    }
+
+    /// Cuts all links between two sets of nodes, and lets both sides notice.
+    pub(in crate::protocol::tests) fn split(&mut self, one: &[usize], other: &[usize]) {
+        for (a, b) in one.iter().flat_map(|a| other.iter().map(|b| (*a, *b))) {
+            self.cut(a, b);
+            self.set_status(a, b, false);
+            self.set_status(b, a, false);
         }
-        panic!("node {node} does not serve");
     }
 
     /// Abandons a call. Returns the error that its caller gets.
@@ -126,16 +126,6 @@ impl World {
         let error = self.nodes[node].cancel_call(number);
         self.settle_calls(node);
         error
-    }
-
-    /// The home of a key if there were only these nodes.
-    pub(super) fn home_among(&self, nodes: &[usize], key: &str) -> usize {
-        let names = nodes.iter().map(|node| &self.members[*node].node);
-        let home = rendezvous::home(key.as_bytes(), names).unwrap();
-        *nodes
-            .iter()
-            .find(|node| self.members[**node].node == *home)
-            .unwrap()
     }
 
     /// Transmits all pending frames of `from`, and delivers those for `to`.
@@ -270,20 +260,4 @@ impl World {
             .filter(|(a, b)| a != b)
             .collect()
     }
-}
-
-/// The first key that satisfies the predicate.
-pub(super) fn key_where(predicate: impl Fn(&str) -> bool) -> String {
-    keys_where(1, predicate).remove(0)
-}
-
-/// The first `count` keys that satisfy the predicate.
-pub(super) fn keys_where(count: usize, predicate: impl Fn(&str) -> bool) -> Vec<String> {
-    let keys: Vec<String> = (0..3_000)
-        .map(|n| format!("k{n}"))
-        .filter(|key| predicate(key))
-        .take(count)
-        .collect();
-    assert_eq!(keys.len(), count, "no such keys");
-    keys
 }

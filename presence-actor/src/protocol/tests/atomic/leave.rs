@@ -1,8 +1,6 @@
 //! View changes among connected nodes, through graceful leaves and joins. No time passes, so no
 //! timer can help.
 
-use headcount_cluster::GoneReason;
-
 use super::*;
 
 /// Delivers single frames, each on the link and with the work that `order` picks.
@@ -27,10 +25,9 @@ proptest! {
 
     #[test]
     fn every_call_succeeds_across_a_leave_and_a_join_in_any_frame_order(
-        is_majority: bool,
         orders in prop::array::uniform4(prop::collection::vec(0_usize..400, 0..200)),
     ) {
-        let mut world = if is_majority { with_majority(4) } else { World::new(4) };
+        let mut world = World::new(4);
         let mut calls = incr_all(&mut world);
         deliver_in_order(&mut world, &orders[0]);
         world.nodes[3].close();
@@ -53,32 +50,15 @@ proptest! {
 }
 
 #[test]
-fn a_leave_reported_by_a_third_node_releases_no_grant() {
+fn a_leader_that_leaves_hands_over_though_a_joiner_lacks_its_writes() {
     let mut world = World::new(3);
-    let name = world.key_with_home(2);
-    world.call(0, incr(&name));
-    world.flush();
-    world.isolate(2);
-    let (home, now) = (world.origin(2), world.now);
-    world.nodes[0].handle_gone(&[home], GoneReason::Left, now);
-    let mut call = world.call(0, incr(&name));
-    world.run_rounds(4);
-    assert_eq!(call.outcome(), None, "the old home may still serve");
-    world.run_rounds(6);
-    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(2))));
-}
-
-#[test]
-fn a_node_that_leaves_hands_its_keys_over_though_a_joiner_lacks_its_writes() {
-    let mut world = World::new(3);
-    let name = world.key_with_home(2);
-    world.set(2, &name, "1");
-    world.nodes[2].handle_member_up(&member(3, 1), world.now);
-    world.nodes[2].close();
-    let mut call = world.call(0, incr(&name));
+    world.set(0, KEY, "1");
+    world.nodes[0].handle_member_up(&member(3, 1), world.now);
+    world.nodes[0].close();
+    let mut call = world.call(1, incr(KEY));
     world.flush();
     assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(2))));
-    assert!(!world.nodes[2].is_flushed());
+    assert!(!world.nodes[0].is_flushed());
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! Calls whose caller, home or reply is lost at the worst moment: nothing is applied twice, no
+//! Calls whose caller, leader or reply is lost at the worst moment: nothing is applied twice, no
 //! element is lost, and no state leaks.
 //!
-//! When a majority is required, an executed command is answered only once enough nodes have it.
-//! Until then the home may change, the caller may abandon the call, and the link may break. The
+//! An executed command is answered only once enough nodes have it.
+//! Until then the leader may change, the caller may abandon the call, and the link may break. The
 //! result must still be true.
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use headcount_cluster::{GoneReason, SystemClock};
 
-use super::faults::{InFlightFrame, key_where};
+use super::faults::InFlightFrame;
 use super::*;
 use crate::api::handle::{ClusterPresence, Shared};
 use crate::api::presence::Presence;
@@ -18,15 +18,13 @@ use crate::format::atomic::{Dot, ReplyRecord};
 use crate::format::dot::OriginIx;
 use crate::types::ack::Ack;
 
-/// A home that pops for itself may abandon the call before the pop is confirmed.
+/// A leader that pops for itself may abandon the call before the pop is confirmed.
 #[test]
-fn a_homes_own_pop_is_requeued_if_abandoned_before_confirmation() {
-    let mut world = with_majority(3);
-    let name = world.key_with_home(0);
-    world.push(0, &name, &["a"]);
+fn a_leaders_own_pop_is_requeued_if_abandoned_before_confirmation() {
+    let mut world = World::new(3);
+    world.push(0, KEY, &["a"]);
     world.settle();
-    world.run_until_serving(0, &[0, 1, 2]);
-    let call = world.call(0, pop(&name));
+    let call = world.call(0, pop(KEY));
     assert!(matches!(call, CallHandle::Pending { .. }));
     assert_eq!(
         world.abandon_call(0, call),
@@ -34,7 +32,7 @@ fn a_homes_own_pop_is_requeued_if_abandoned_before_confirmation() {
     );
     world.settle_and_prune();
     assert_eq!(
-        world.elements(0, &name),
+        world.elements(0, KEY),
         ["a"],
         "TryAgain, but the element is lost"
     );
@@ -44,15 +42,14 @@ fn a_homes_own_pop_is_requeued_if_abandoned_before_confirmation() {
 #[test]
 fn a_call_that_is_abandoned_twice_is_counted_once() {
     let mut world = World::new(2);
-    let name = world.key_with_home(0);
-    for command in [pop(&name), incr(&name)] {
+    for command in [pop(KEY), incr(KEY)] {
         let CallHandle::Pending { number, .. } = world.call(1, command) else {
             panic!("expected a remote call")
         };
         world.nodes[1].cancel_call(number);
         assert!(
             world.nodes[1].open_calls() > 0,
-            "its home has not replied yet"
+            "its leader has not replied yet"
         );
         world.nodes[1].cancel_call(number);
     }
@@ -68,7 +65,12 @@ fn a_call_that_is_abandoned_twice_is_counted_once() {
 /// An acknowledging handle has the element and still waits for peers when its future is dropped.
 #[tokio::test]
 async fn a_pop_that_is_dropped_before_peers_confirm_it_is_requeued() {
-    let mut world = World::new(2);
+    // The only voter commits at once, and its peer is Down.
+    let limits = Limits {
+        voters: [member(0, 1).node].into(),
+        ..Limits::default()
+    };
+    let mut world = World::with_limits(2, &limits);
     world.push(0, "q", &["a"]);
     world.mark_down(1);
     let presence = ClusterPresence::new(&Shared::with_actor(
@@ -84,16 +86,14 @@ async fn a_pop_that_is_dropped_before_peers_confirm_it_is_requeued() {
     assert_eq!(presence.llen("q").await, Ok(1), "the element is lost");
 }
 
-/// The caller has sent the request to two homes, and the first may have executed it. So it must not
+/// The caller has sent the request, and the leader may have executed it. So it must not
 /// get `TryAgain`.
 #[test]
 fn try_again_is_not_returned_for_an_increment_that_may_have_been_applied() {
     let mut world = World::new(3);
-    world.run_until_serving(0, &[0, 1, 2]);
-    let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 2);
-    let call = world.call(1, incr(&name));
-    world.send_to(1, 0);
-    assert_eq!(world.get(0, &name).as_deref(), Some("1"), "executed");
+    let call = world.call(1, incr(KEY));
+    world.commit_without_caller();
+    assert_eq!(world.get(0, KEY).as_deref(), Some("1"), "executed");
     world.cut(0, 1); // the reply is lost
     world.settle_calls(1);
     for _ in 0..3 {
@@ -103,7 +103,7 @@ fn try_again_is_not_returned_for_an_increment_that_may_have_been_applied() {
     let result = world.abandon_call(1, call);
     world.link(0, 1);
     world.settle_and_prune();
-    assert_eq!(world.get(1, &name).as_deref(), Some("1"));
+    assert_eq!(world.get(1, KEY).as_deref(), Some("1"));
     assert!(
         !matches!(result, Error::TryAgain(_)),
         "{result:?} but it was counted"
@@ -115,27 +115,23 @@ fn try_again_is_not_returned_for_an_increment_that_may_have_been_applied() {
 #[test]
 fn a_pop_for_an_ended_call_is_requeued_when_learned_from_a_snapshot() {
     let mut world = World::new(3);
-    let name = world.key_with_home(0);
-    world.push(1, &name, &["a"]);
+    world.push(1, KEY, &["a"]);
     world.settle();
-    world.run_until_serving(0, &[0, 1, 2]);
-    let call = world.call(1, pop(&name));
-    world.send_to(1, 0);
-    assert!(world.elements(0, &name).is_empty(), "taken");
-    world.send_to(0, 2); // the caller does not have it
+    let call = world.call(1, pop(KEY));
+    world.commit_without_caller();
+    assert!(world.elements(0, KEY).is_empty(), "taken");
     world.cut(0, 1);
     world.cut(0, 2);
     let result = world.abandon_call(1, call);
-    // The home dies for good, so the caller forgets the call.
+    // The leader dies for good, so the caller forgets the call.
     world.cut(1, 2);
     (1..3).for_each(|node| world.mark_gone_at(node, 0));
     (0..3).for_each(|_| world.gossip_undelivered(&[1]));
     // Node 2's log no longer has the pop.
-    let home = world.nodes[2].origins.find(world.origin(0)).unwrap();
-    world.nodes[2].replica.origins.get_mut(home).log.clear();
+    world.clear_logs(2);
     world.link(1, 2);
     world.run_rounds_on(&[1, 2], 40);
-    assert_eq!(world.elements(2, &name), ["a"], "{result:?}, but lost");
+    assert_eq!(world.elements(2, KEY), ["a"], "{result:?}, but lost");
 }
 
 /// A node may receive the reply as an operation, and the caller's acknowledgement only in a
@@ -143,10 +139,8 @@ fn a_pop_for_an_ended_call_is_requeued_when_learned_from_a_snapshot() {
 #[test]
 fn a_callers_snapshot_acknowledges_the_replies_it_has_received() {
     let mut world = World::new(3);
-    let name = world.key_with_home(0);
-    world.run_until_serving(0, &[0, 1, 2]);
     world.cut(1, 2);
-    let mut call = world.call(1, incr(&name));
+    let mut call = world.call(1, incr(KEY));
     world.flush();
     assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))));
     world.cut(0, 2);
@@ -189,16 +183,14 @@ fn replies_to_forgotten_callers_are_dropped() {
 /// twice, its element would be requeued although the caller has it.
 #[test]
 fn a_reply_received_as_an_operation_and_in_a_snapshot_counts_once() {
-    let mut world = World::new(2);
-    let name = world.key_with_home(0);
-    world.push(1, &name, &["a"]);
+    let mut world = World::new(3);
+    world.push(1, KEY, &["a"]);
     world.settle();
-    world.run_until_serving(0, &[0, 1]);
-    let mut call = world.call(1, pop(&name));
+    let mut call = world.call(1, pop(KEY));
     let CallHandle::Pending { number, .. } = call else {
         panic!("it has ended")
     };
-    world.send_to(1, 0);
+    world.commit_without_caller();
     let (caller, _, record) = world.nodes[0]
         .atomic
         .replies
@@ -207,36 +199,35 @@ fn a_reply_received_as_an_operation_and_in_a_snapshot_counts_once() {
         .unwrap();
     let record = record.clone();
     world.nodes[1].merge_reply_record(caller, number, record); // as if from a snapshot chunk
-    world.send_to(0, 1);
+    world.exchange(&[0, 1]);
     assert_eq!(call.outcome(), Some(Ok(value("a"))));
     world.nodes[1].process_snapshot_replies();
     world.settle_and_prune();
     assert!(
-        world.elements(0, &name).is_empty(),
+        world.elements(0, KEY).is_empty(),
         "it was given to the caller"
     );
 }
 
 /// A caller times out after an element was popped for it, and returns under a new incarnation
 /// before it has received the pop.
-fn check_pop_for_timed_out_caller(mut world: World, blocks: bool, clears_logs: bool) {
-    let name = world.key_with_home(0);
+fn check_pop_for_timed_out_caller(blocks: bool, clears_logs: bool) {
+    let mut world = World::new(3);
     for element in ["a", "b"] {
-        world.push(2, &name, &[element]);
+        world.push(2, KEY, &[element]);
     }
     world.settle();
-    world.run_until_serving(0, &[0, 1, 2]);
     let (mut call, mut blocked) = (None, None);
     if blocks {
-        blocked = Some(world.blpop(1, &[&name]).1);
+        blocked = Some(world.blpop(1, &[KEY]).1);
         world.send_to(1, 0);
         world.send_to(0, 1);
     } else {
-        call = Some(world.call(1, pop(&name)));
+        call = Some(world.call(1, pop(KEY)));
     }
     world.send_to(1, 0);
     world.exchange(&[0, 2]);
-    assert_eq!(world.elements(0, &name), ["b"], "taken");
+    assert_eq!(world.elements(0, KEY), ["b"], "taken");
     world.remove_node(1, GoneReason::GraceOver, &[0, 2]);
     world.run_rounds_on(&[0, 2], 10);
     world.reincarnate(1);
@@ -262,7 +253,7 @@ fn check_pop_for_timed_out_caller(mut world: World, blocks: bool, clears_logs: b
         assert_eq!(result, Some(Err(Error::TryAgain(TryAgain::NoAnswer))));
     }
     for node in 0..3 {
-        assert_eq!(world.elements(node, &name), expected, "node {node}");
+        assert_eq!(world.elements(node, KEY), expected, "node {node}");
     }
     world.assert_no_open_calls();
     world.assert_converged();
@@ -271,78 +262,57 @@ fn check_pop_for_timed_out_caller(mut world: World, blocks: bool, clears_logs: b
 /// Under its new origin the caller no longer has the call, but must still requeue the element.
 #[test]
 fn a_pop_for_a_caller_that_timed_out_and_returned_is_requeued() {
-    for home_requires in [HomeRequires::Any, HomeRequires::Majority] {
-        for (blocks, clears_logs) in [(false, false), (false, true), (true, false), (true, true)] {
-            let world = World::with_limits(
-                3,
-                &Limits {
-                    home_requires,
-                    ..Limits::default()
-                },
-            );
-            check_pop_for_timed_out_caller(world, blocks, clears_logs);
-        }
+    for (blocks, clears_logs) in [(false, false), (false, true), (true, false), (true, true)] {
+        check_pop_for_timed_out_caller(blocks, clears_logs);
     }
 }
 
 #[test]
 fn a_call_that_was_not_sent_before_a_new_incarnation_follows_the_earlier_writes() {
-    for home_requires in [HomeRequires::Any, HomeRequires::Majority] {
-        let limits = Limits {
-            home_requires,
-            ..Limits::default()
-        };
-        let mut world = World::with_limits(3, &limits);
-        let name = world.key_with_home(0);
-        world.run_until_serving(0, &[0, 1, 2]);
-        world.isolate(1);
-        (0..100).for_each(|_| world.set(1, "earlier", "write"));
-        world.push(1, &name, &["a"]);
-        let mut call = world.call(1, pop(&name));
-        world.remove_node(1, GoneReason::GraceOver, &[0, 2]);
-        world.reincarnate(1);
-        for node in [0, 2] {
-            world.introduce(1, node);
-        }
-        world.run_rounds(20);
-        let popped = Some(Ok(AtomicReply::Value(key("a"))));
-        assert_eq!(call.outcome(), popped, "{home_requires:?}");
-        world.assert_converged();
+    let mut world = World::new(3);
+    world.isolate(1);
+    (0..100).for_each(|_| world.set(1, "earlier", "write"));
+    world.push(1, KEY, &["a"]);
+    let mut call = world.call(1, pop(KEY));
+    world.remove_node(1, GoneReason::GraceOver, &[0, 2]);
+    world.reincarnate(1);
+    for node in [0, 2] {
+        world.introduce(1, node);
     }
+    world.run_rounds(20);
+    let popped = Some(Ok(AtomicReply::Value(key("a"))));
+    assert_eq!(call.outcome(), popped);
+    world.assert_converged();
 }
 
-/// The home has confirmed that no other caller can receive the element. Waiting for nodes that lack
+/// The leader has confirmed that no other caller can receive the element. Waiting for nodes that lack
 /// the pop would lose the element if the caller dies.
 #[test]
 fn a_confirmed_pop_without_a_waiter_is_requeued_at_once() {
-    let mut world = with_majority(3);
-    let name = world.key_with_home(0);
-    world.push(1, &name, &["a"]);
+    let mut world = World::new(3);
+    world.push(1, KEY, &["a"]);
     world.settle();
-    world.run_until_serving(0, &[0, 1, 2]);
     world.cut(1, 2);
-    let (number, outcome) = world.blpop(1, &[&name]);
+    let (number, outcome) = world.blpop(1, &[KEY]);
     world.send_to(1, 0);
     world.send_to(0, 1);
     world.send_to(1, 0);
     world.exchange(&[0, 2]);
-    assert!(world.elements(0, &name).is_empty(), "taken");
+    assert!(world.elements(0, KEY).is_empty(), "taken");
     drop(outcome);
     world.nodes[1].cancel_blocking_pop(number);
     world.exchange(&[0, 1]);
     assert_eq!(
-        world.elements(1, &name),
+        world.elements(1, KEY),
         ["a"],
         "requeued without an acknowledgement from node 2"
     );
 }
 
 /// The remaining elements of a one-element list after a caller leaves while its pop is in flight.
-fn remaining_after_leave(begin: impl Fn(&mut World, &str)) -> Vec<String> {
+fn remaining_after_leave(begin: impl Fn(&mut World)) -> Vec<String> {
     let mut world = World::new(2);
-    let name = world.key_with_home(0);
-    world.run_until_serving(0, &[0, 1]);
-    begin(&mut world, &name);
+    begin(&mut world);
     world.nodes[1].close();
     world.settle_calls(1);
     for _ in 0..20 {
@@ -350,7 +320,7 @@ fn remaining_after_leave(begin: impl Fn(&mut World, &str)) -> Vec<String> {
         if world.nodes[1].is_flushed() {
             world.cut(0, 1);
             world.mark_gone_at(0, 1);
-            return world.elements(0, &name);
+            return world.elements(0, KEY);
         }
         world.deliver_all(0, 1);
     }
@@ -360,14 +330,14 @@ fn remaining_after_leave(begin: impl Fn(&mut World, &str)) -> Vec<String> {
     );
 }
 
-/// A node that leaves must not forget its calls at once: a home may have popped an element for one
+/// A node that leaves must not forget its calls at once: a leader may have popped an element for one
 /// of them.
 #[test]
 fn an_element_popped_for_a_leaving_node_is_requeued() {
-    let remaining = remaining_after_leave(|world, name| {
-        world.push(0, name, &["a"]);
+    let remaining = remaining_after_leave(|world| {
+        world.push(0, KEY, &["a"]);
         world.flush();
-        let mut call = world.call(1, pop(name));
+        let mut call = world.call(1, pop(KEY));
         assert_eq!(call.outcome(), None);
     });
     assert_eq!(remaining, ["a"]);
@@ -376,13 +346,13 @@ fn an_element_popped_for_a_leaving_node_is_requeued() {
 /// The same for a blocking pop that is claiming the element.
 #[test]
 fn an_element_popped_for_a_blocked_pop_of_a_leaving_node_is_requeued() {
-    let remaining = remaining_after_leave(|world, name| {
-        let _wait = world.blpop(1, &[name]);
+    let remaining = remaining_after_leave(|world| {
+        let _wait = world.blpop(1, &[KEY]);
         world.flush();
-        world.push(0, name, &["a"]);
+        world.push(0, KEY, &["a"]);
         world.send_to(0, 1);
         assert_eq!(
-            world.elements(1, name),
+            world.elements(1, KEY),
             ["a"],
             "it is offered, and the claim is on its way"
         );
@@ -390,45 +360,36 @@ fn an_element_popped_for_a_blocked_pop_of_a_leaving_node_is_requeued() {
     assert_eq!(remaining, ["a"]);
 }
 
-/// A leaving node must not report a call as not executed if its home may have received it.
+/// A leaving node must not report a call as not executed if the leader may have received it.
 #[test]
-fn leaving_fails_a_call_already_sent_to_its_home_with_outcome_unknown() {
-    let mut world = World::new(2);
-    let (theirs, mine) = (world.key_with_home(0), world.key_with_home(1));
-    world.run_until_serving(0, &[0, 1]);
-    let mut sent_call = world.call(1, incr(&theirs));
-    let mut popping = world.call(1, pop(&theirs));
-    let mut unserved = world.call(1, incr(&mine));
-    assert_eq!((sent_call.outcome(), unserved.outcome()), (None, None));
+fn leaving_fails_a_call_already_sent_to_the_leader_with_outcome_unknown() {
+    let mut world = World::new(3);
+    let mut sent = world.call(1, incr(KEY));
+    let mut popping = world.call(1, pop(KEY));
+    world.cut(0, 1);
+    let mut unsent = world.call(1, incr("unsent"));
     world.nodes[1].close();
-    assert_eq!(sent_call.outcome(), Some(Err(Error::OutcomeUnknown)));
+    assert_eq!(sent.outcome(), Some(Err(Error::OutcomeUnknown)));
     assert_eq!(
         popping.outcome(),
         Some(Err(Error::Closed)),
         "a popped element is requeued"
     );
-    assert_eq!(
-        unserved.outcome(),
-        Some(Err(Error::Closed)),
-        "this node knows that it did not execute the call"
-    );
+    assert_eq!(unsent.outcome(), Some(Err(Error::Closed)));
+    world.link(0, 1);
     world.settle();
-    assert_eq!(world.get(0, &mine), None);
+    assert_eq!(world.get(0, "unsent"), None);
     assert!(world.nodes[1].is_flushed());
 }
 
 /// The remaining elements of a one-element list after the caller of a pop leaves as early as it
-/// may. The home is Up, but its frames are delayed.
-fn remaining_after_leave_with_slow_home(
-    world: &mut World,
-    name: &str,
-    nodes: &[usize],
-) -> Vec<String> {
+/// may. The leader is Up, but its frames are delayed.
+fn remaining_after_leave_with_slow_leader(world: &mut World) -> Vec<String> {
     world.nodes[1].close();
     world.settle_calls(1);
     for _ in 0..5 {
         for (from, to) in world.pairs() {
-            // The home's frames are delayed.
+            // The leader's frames are delayed.
             if from != 0 && world.is_linked(from, to) {
                 world.deliver_all(from, to);
             }
@@ -438,103 +399,77 @@ fn remaining_after_leave_with_slow_home(
         if !world.is_linked(0, 1) {
             world.link(0, 1);
         }
-        world.run_rounds_on(nodes, 5);
+        world.run_rounds_on(&[0, 1, 2], 5);
         assert!(world.nodes[1].is_flushed());
     }
-    let others: Vec<usize> = nodes.iter().copied().filter(|node| *node != 1).collect();
+    let others = [0, 2];
     world.remove_node(1, GoneReason::Left, &others);
     world.run_rounds_on(&others, 5);
-    world.elements(0, name)
+    world.elements(0, KEY)
 }
 
-/// The home, node 0, has popped a list's only element for node 1. Their link breaks before 1
+/// The leader, node 0, has popped a list's only element for node 1. Their link breaks before 1
 /// receives the pop.
-fn with_pop_and_broken_link() -> (World, String, CallHandle) {
+fn with_pop_and_broken_link() -> (World, CallHandle) {
     let mut world = World::new(3);
-    let name = world.key_with_home(0);
-    world.push(0, &name, &["a"]);
+    world.push(0, KEY, &["a"]);
     world.settle();
-    world.run_until_serving(0, &[0, 1, 2]);
     world.settle_and_prune();
-    world.run_until_serving(0, &[0, 1, 2]);
-    let call = world.call(1, pop(&name));
+    let call = world.call(1, pop(KEY));
     assert!(matches!(call, CallHandle::Pending { .. }));
-    world.send_to(1, 0);
-    assert!(world.elements(0, &name).is_empty(), "popped");
+    world.commit_without_caller();
+    assert!(world.elements(0, KEY).is_empty(), "popped");
     world.cut(0, 1);
-    (world, name, call)
+    (world, call)
 }
 
-/// The link breaks after the home has popped. The call must still count as sent to that home.
+/// The link breaks after the leader has popped. The call must still count as sent to that leader.
 #[test]
-fn a_leaving_node_waits_for_a_home_whose_link_just_broke() {
-    let (mut world, name, _call) = with_pop_and_broken_link();
-    assert_eq!(
-        remaining_after_leave_with_slow_home(&mut world, &name, &[0, 1, 2]),
-        ["a"]
-    );
+fn a_leaving_node_waits_for_a_leader_whose_link_just_broke() {
+    let (mut world, _call) = with_pop_and_broken_link();
+    assert_eq!(remaining_after_leave_with_slow_leader(&mut world), ["a"]);
 }
 
-/// The next home replies that it has not executed the call. The former home may have, and must be
-/// asked too.
+/// The leader that has popped the element is lost. Its successor must be asked instead.
 #[test]
-fn a_leaving_node_also_waits_for_the_previous_home() {
-    let mut world = World::new(3);
-    let name = key_where(|key| world.home(0, key) == 2 && world.home_among(&[0, 1], key) == 0);
-    world.push(0, &name, &["a"]);
-    world.settle();
-    for node in [0, 1] {
-        world.set_status(node, 2, false);
-    }
-    world.run_rounds_on(&[0, 1], 12);
-    world.run_until_serving(0, &[0, 1]);
-    let call = world.call(1, pop(&name));
-    assert!(matches!(call, CallHandle::Pending { .. }));
-    world.send_to(1, 0);
-    assert!(world.elements(0, &name).is_empty(), "popped");
-    for node in [0, 1] {
-        world.set_status(node, 2, true);
-    }
-    world.settle_calls(1);
-    assert_eq!(
-        remaining_after_leave_with_slow_home(&mut world, &name, &[0, 1, 2]),
-        ["a"]
-    );
+fn a_leaving_node_waits_for_the_next_leader_to_report_on_its_pop() {
+    let (mut world, _call) = with_pop_and_broken_link();
+    world.mark_down(0);
+    world.nodes[1].close();
+    assert!(!world.nodes[1].is_atomic_drained());
+    world.run_rounds_on(&[1, 2], 20);
+    assert!(world.nodes[1].is_atomic_drained());
+    assert_eq!(world.elements(2, KEY), ["a"]);
 }
 
-/// A broken link must not make the node forget an abandoned call: the home may still have popped
+/// A broken link must not make the node forget an abandoned call: the leader may still have popped
 /// for it.
 #[test]
 fn a_leaving_node_waits_for_the_outcome_of_an_abandoned_pop() {
-    let (mut world, name, call) = with_pop_and_broken_link();
+    let (mut world, call) = with_pop_and_broken_link();
     assert_eq!(
         world.abandon_call(1, call),
         Error::TryAgain(TryAgain::NoAnswer)
     );
     world.gossip_undelivered(&[1]);
-    assert_eq!(
-        remaining_after_leave_with_slow_home(&mut world, &name, &[0, 1, 2]),
-        ["a"]
-    );
+    assert_eq!(remaining_after_leave_with_slow_leader(&mut world), ["a"]);
 }
 
-/// The reply to a first withdrawal may arrive after the call was resent. The leaving node must
-/// still wait for the second.
+/// The leader has a call twice, and is asked about it once.
 #[test]
-fn the_reply_to_an_earlier_withdrawal_does_not_end_a_resent_call() {
+fn an_element_popped_for_a_resent_call_of_a_leaving_node_is_requeued() {
     let mut world = World::new(3);
-    let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 2);
-    world.push(0, &name, &["a"]);
+    world.push(0, KEY, &["a"]);
     world.settle_and_prune();
-    let call = world.call(1, pop(&name));
+    let call = world.call(1, pop(KEY));
     assert!(matches!(call, CallHandle::Pending { .. }));
     world.set_status(1, 0, false);
     world.set_status(1, 0, true);
     for _ in 0..2 {
-        world.deliver_all(1, 0); // request, withdrawal, request
+        world.deliver_all(1, 0);
     }
-    assert_eq!(world.elements(0, &name), ["a"], "it does not serve yet");
-    world.deliver_all(0, 1); // the reply to the withdrawal, and the lease request
+    assert_eq!(world.elements(0, KEY), ["a"], "it is not committed yet");
+    world.deliver_all(0, 1);
     world.nodes[1].close();
     world.settle_calls(1);
     for _ in 0..3 {
@@ -549,18 +484,15 @@ fn the_reply_to_an_earlier_withdrawal_does_not_end_a_resent_call() {
     }
     world.remove_node(1, GoneReason::Left, &[0, 2]);
     world.run_rounds_on(&[0, 2], 20);
-    assert_eq!(world.elements(0, &name), ["a"]);
+    assert_eq!(world.elements(0, KEY), ["a"]);
 }
 
-/// A home that has not popped the element reports that, even if it knows that another home has.
 #[test]
-fn a_home_that_never_received_the_request_is_not_waited_for() {
+fn a_leader_that_never_received_the_request_is_not_waited_for() {
     let mut world = World::new(3);
-    let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 2);
-    world.push(1, &name, &["a"]);
+    world.push(1, KEY, &["a"]);
     world.settle();
-    world.run_until_serving(0, &[0, 1, 2]);
-    let mut call = world.call(1, pop(&name));
+    let mut call = world.call(1, pop(KEY));
     let lost = world.take_sent(1, 0);
     assert!(lost.iter().any(InFlightFrame::is_request));
     world.cut(0, 1);
@@ -571,7 +503,7 @@ fn a_home_that_never_received_the_request_is_not_waited_for() {
     assert_eq!(
         call.outcome(),
         Some(Ok(value("a"))),
-        "the next home has answered"
+        "the next leader has answered"
     );
     world.introduce(0, 1);
     world.introduce(0, 2);
@@ -579,42 +511,38 @@ fn a_home_that_never_received_the_request_is_not_waited_for() {
     world.assert_no_open_calls();
 }
 
-/// The home's confirmation also counts after the call was abandoned. Otherwise requeueing would
+/// The leader's confirmation also counts after the call was abandoned. Otherwise requeueing would
 /// wait for every node that is Up, even one that is never linked.
 #[test]
 fn an_abandoned_confirmed_pop_is_requeued_despite_an_unlinked_up_node() {
-    let mut world = with_majority(5);
-    let name = world.key_with_home(0);
-    world.push(0, &name, &["a"]);
+    let mut world = World::new(5);
+    world.push(0, KEY, &["a"]);
     world.settle();
-    world.run_until_serving(0, &[0, 1, 2, 3, 4]);
     world.cut(1, 4); // gossip still reports both as Up
-    let call = world.call(1, pop(&name));
+    let call = world.call(1, pop(KEY));
     world.send_to(1, 0);
     world.exchange(&[0, 2, 3]);
-    assert!(world.elements(0, &name).is_empty(), "taken");
+    assert!(world.elements(0, KEY).is_empty(), "taken");
     assert_eq!(
         world.abandon_call(1, call),
         Error::TryAgain(TryAgain::NoAnswer)
     );
     world.run_rounds_on(&[0, 1, 2, 3, 4], 300);
     assert_eq!(
-        world.elements(0, &name),
+        world.elements(0, KEY),
         ["a"],
         "a minute later; held at node 1: {}",
         world.nodes[1].atomic.calls.len()
     );
 }
 
-/// A call that stayed open until its home is Gone would hold up a node that leaves, and count
+/// A call that stayed open until its leader is Gone would hold up a node that leaves, and count
 /// against the limit.
 #[test]
-fn an_increment_abandoned_at_a_dead_home_ends() {
+fn an_increment_abandoned_at_a_dead_leader_ends() {
     let mut world = World::new(3);
-    let name = world.key_with_home(0);
     world.settle();
-    world.run_until_serving(0, &[0, 1, 2]);
-    let call = world.call(1, incr(&name));
+    let call = world.call(1, incr(KEY));
     world.abandon_call(1, call);
     world.isolate(0);
     for node in [1, 2] {

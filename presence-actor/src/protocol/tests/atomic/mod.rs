@@ -1,4 +1,4 @@
-//! Atomic commands: each is executed at most once on its key's home, despite crashes and lost
+//! Atomic commands: each is executed at most once on the leader, despite crashes and lost
 //! frames.
 
 mod blocked_pops;
@@ -7,22 +7,22 @@ mod causality;
 mod chaos;
 mod edits;
 pub(super) mod faults;
+mod generations;
 mod leave;
 mod lost_calls;
+mod observed_writes;
+mod partitions;
 mod primary;
 mod raft;
-mod renewals;
 mod reordering;
 mod restarts;
 mod saturated_links;
 mod slow_nodes;
 mod streams;
 mod succession;
-mod views;
 mod voters;
 
 use futures::channel::oneshot;
-use headcount_cluster::Origin;
 use proptest::prelude::*;
 
 use crate::collections::blob::Blob;
@@ -35,6 +35,8 @@ use crate::types::error::{Error, Result, TryAgain};
 use crate::types::home_requires::HomeRequires;
 use crate::types::limits::Limits;
 use crate::types::reply::Type;
+
+const KEY: &str = "k";
 
 /// A pending call, or its outcome.
 #[derive(Debug)]
@@ -152,21 +154,6 @@ impl World {
             .collect()
     }
 
-    fn home(&self, node: usize, key: &str) -> usize {
-        let home = self.nodes[node].home_of(key.as_bytes());
-        (0..self.nodes.len())
-            .find(|node| Some(self.origin(*node)) == home)
-            .unwrap()
-    }
-
-    /// A key whose home is this node.
-    fn key_with_home(&self, home: usize) -> String {
-        (0..1000)
-            .map(|n| format!("k{n}"))
-            .find(|key| self.home(0, key) == home)
-            .unwrap()
-    }
-
     fn assert_no_open_calls(&self) {
         for node in &self.nodes {
             assert_eq!(node.open_calls(), 0, "{:?}", node.atomic);
@@ -215,8 +202,7 @@ fn each_element_is_popped_once_whoever_asks() {
 #[test]
 fn a_caller_reads_what_its_call_has_written() {
     let mut world = World::new(3);
-    let home = world.home(0, "n");
-    let caller = (home + 1) % 3;
+    let caller = 1;
     let mut call = world.call(caller, incr("n"));
     while call.outcome().is_none() {
         assert_eq!(world.get(caller, "n"), None);
@@ -334,61 +320,40 @@ fn compare_and_set_and_getset_handle_a_missing_key() {
     }
 }
 
-/// Runs a command on the node that is not the key's home.
+/// Runs a command on a follower.
 fn assert_remote_call(world: &mut World, command: &AtomicCommand, expected: &AtomicReply) {
-    let caller = 1 - world.home(0, "k");
-    let mut call = world.call(caller, command.clone());
+    let mut call = world.call(1, command.clone());
     world.flush();
     assert_eq!(call.outcome(), Some(Ok(expected.clone())), "{command:?}");
 }
 
 #[test]
-fn errors_of_the_home_reach_the_caller_as_its_own() {
+fn errors_of_the_leader_reach_the_caller_as_its_own() {
     let mut world = World::new(2);
-    for home in 0..2 {
-        let name = world.key_with_home(home);
-        world.sadd(0, &name, "member");
-        world.flush();
-        let mut call = world.call(0, pop(&name));
-        let mut counted = world.call(1, incr(&name));
-        world.flush();
-        let wrong = |needed| {
-            Some(Err(Error::WrongType {
-                key: name.clone().into_bytes().into(),
-                found: Type::Set,
-                needed,
-            }))
-        };
-        assert_eq!(
-            (call.outcome(), counted.outcome()),
-            (wrong(Type::List), wrong(Type::String))
-        );
+    world.sadd(0, KEY, "member");
+    world.flush();
+    for caller in 0..2 {
+        for (command, needed) in [(pop(KEY), Type::List), (incr(KEY), Type::String)] {
+            let mut call = world.call(caller, command);
+            world.flush();
+            let (key, found) = (KEY.into(), Type::Set);
+            assert_eq!(
+                call.outcome(),
+                Some(Err(Error::WrongType { key, found, needed }))
+            );
+        }
     }
     world.settle_and_prune();
     world.assert_no_open_calls();
 }
 
 #[test]
-fn a_command_whose_reply_was_lost_with_its_home_is_not_executed_again() {
+fn a_command_whose_reply_was_lost_with_its_leader_is_not_executed_again() {
     let mut world = World::new(3);
-    let name = world.key_with_home(0);
-    let mut call = world.call(1, incr(&name));
-    // The home obtains its lease, executes the command and replicates it to one peer, but not to
-    // the caller.
-    for _ in 0..4 {
-        for node in 0..3 {
-            world.transmit(node, usize::MAX);
-        }
-        while world.deliver(1, 0, false) || world.deliver(2, 0, false) || world.deliver(0, 2, false)
-        {
-        }
-        if world.get(2, &name).is_none() {
-            while world.deliver(0, 1, false) {}
-        }
-        world.work();
-    }
+    let mut call = world.call(1, incr(KEY));
+    world.commit_without_caller();
     assert_eq!(
-        (world.get(2, &name).as_deref(), world.get(1, &name)),
+        (world.get(2, KEY).as_deref(), world.get(1, KEY)),
         (Some("1"), None)
     );
     assert_eq!(call.outcome(), None);
@@ -397,43 +362,33 @@ fn a_command_whose_reply_was_lost_with_its_home_is_not_executed_again() {
     world.advance(2_000);
     world.run_rounds_on(&[1, 2], 30);
     assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))));
-    assert_eq!(world.get(1, &name).as_deref(), Some("1"), "once");
-    assert_eq!(world.get(2, &name).as_deref(), Some("1"));
+    assert_eq!(world.get(1, KEY).as_deref(), Some("1"), "once");
+    assert_eq!(world.get(2, KEY).as_deref(), Some("1"));
 }
 
 #[test]
-fn a_call_fails_over_when_its_home_dies_before_receiving_it() {
+fn a_call_fails_over_when_its_leader_dies_before_receiving_it() {
     let mut world = World::new(3);
-    let name = world.key_with_home(0);
-    world.push(1, &name, &["a", "b"]);
+    world.push(1, KEY, &["a", "b"]);
     world.flush();
-    let mut call = world.call(1, pop(&name));
+    let mut call = world.call(1, pop(KEY));
     world.transmit(1, usize::MAX);
     world.isolate(0);
     assert_eq!(call.outcome(), None);
     world.mark_down(0);
     world.run_rounds_on(&[1, 2], 20);
     assert_eq!(call.outcome(), Some(Ok(value("a"))));
-    assert_eq!(world.elements(2, &name), ["b"]);
+    assert_eq!(world.elements(2, KEY), ["b"]);
 }
 
-/// The caller must not mistake its first home's late pop for another element, and requeue it.
+/// The caller must not mistake its first leader's uncommitted pop for another element.
 #[test]
-fn an_element_that_two_homes_popped_for_the_same_call_stays_popped() {
+fn an_element_that_two_leaders_popped_for_the_same_call_stays_popped() {
     let mut world = World::new(3);
-    let name = world.key_with_home(0);
-    world.push(1, &name, &["a", "b"]);
+    world.push(1, KEY, &["a", "b"]);
     world.settle();
-    world.run_until_serving(0, &[0, 1, 2]);
-    let mut call = world.call(1, pop(&name));
-    world.transmit(1, usize::MAX);
-    while world.deliver(1, 0, false) {}
-    world.work();
-    assert_eq!(
-        world.elements(0, &name),
-        ["b"],
-        "popped, but not replicated"
-    );
+    let mut call = world.call(1, pop(KEY));
+    world.send_to(1, 0);
     world.mark_down(0);
     world.run_rounds_on(&[1, 2], 20);
     assert_eq!(call.outcome(), Some(Ok(value("a"))));
@@ -442,7 +397,7 @@ fn an_element_that_two_homes_popped_for_the_same_call_stays_popped() {
     }
     world.settle_and_prune();
     for node in 0..3 {
-        assert_eq!(world.elements(node, &name), ["b"]);
+        assert_eq!(world.elements(node, KEY), ["b"]);
     }
     world.assert_no_open_calls();
     world.assert_converged();
@@ -451,16 +406,15 @@ fn an_element_that_two_homes_popped_for_the_same_call_stays_popped() {
 #[test]
 fn a_call_lost_with_its_link_is_sent_again() {
     let mut world = World::new(2);
-    let name = world.key_with_home(0);
-    world.push(1, &name, &["a", "b"]);
+    world.push(1, KEY, &["a", "b"]);
     world.flush();
-    let mut call = world.call(1, pop(&name));
+    let mut call = world.call(1, pop(KEY));
     world.transmit(1, usize::MAX);
     world.cut(0, 1);
     world.link(0, 1);
     world.settle();
     assert_eq!(call.outcome(), Some(Ok(value("a"))));
-    let mut answered = world.call(1, pop(&name));
+    let mut answered = world.call(1, pop(KEY));
     world.transmit(1, usize::MAX);
     while world.deliver(1, 0, false) {}
     world.work();
@@ -480,10 +434,9 @@ fn a_call_lost_with_its_link_is_sent_again() {
 #[test]
 fn an_element_popped_for_an_abandoned_call_is_requeued_at_its_position() {
     let mut world = World::new(2);
-    let name = world.key_with_home(0);
-    world.push(1, &name, &["a", "b"]);
+    world.push(1, KEY, &["a", "b"]);
     world.flush();
-    let CallHandle::Pending { number, outcome } = world.call(1, pop(&name)) else {
+    let CallHandle::Pending { number, outcome } = world.call(1, pop(KEY)) else {
         panic!("expected a remote call")
     };
     world.transmit(1, usize::MAX);
@@ -497,7 +450,7 @@ fn an_element_popped_for_an_abandoned_call_is_requeued_at_its_position() {
     );
     world.settle_and_prune();
     for node in 0..2 {
-        assert_eq!(world.elements(node, &name), ["a", "b"]);
+        assert_eq!(world.elements(node, KEY), ["a", "b"]);
     }
     world.assert_no_open_calls();
     world.assert_converged();
@@ -505,7 +458,7 @@ fn an_element_popped_for_an_abandoned_call_is_requeued_at_its_position() {
 
 #[test]
 fn a_minority_rejects_calls_and_serves_again_after_the_partition_heals() {
-    let mut world = with_majority(3);
+    let mut world = World::new(3);
     world.push(0, "q", &["a", "b", "c"]);
     world.settle_and_prune();
     world.isolate(0);
@@ -536,20 +489,14 @@ fn a_minority_rejects_calls_and_serves_again_after_the_partition_heals() {
     world.assert_no_open_calls();
 }
 
-/// A refusal counts even if it arrives after its lease request has expired. Otherwise both homes
-/// would eventually serve.
 #[test]
-fn two_homes_never_both_serve_while_a_slow_node_is_linked_to_both() {
+fn two_nodes_never_both_grant_while_a_slow_node_is_linked_to_both() {
     let mut network = SlowNetwork::new(World::new(3), 3);
     network.run_rounds(20);
-    network.world.cut(0, 1);
-    network.world.set_status(0, 1, false);
-    network.world.set_status(1, 0, false);
+    network.world.split(&[0], &[1]);
     network.run_rounds(20);
-    let name =
-        faults::key_where(|key| network.world.home(0, key) == 0 && network.world.home(1, key) == 1);
     let set = |who: &str| AtomicCommand::SetNx {
-        key: key(&name),
+        key: key(KEY),
         value: key(who),
         seconds: None,
     };
@@ -560,19 +507,18 @@ fn two_homes_never_both_serve_while_a_slow_node_is_linked_to_both() {
         .filter_map(CallHandle::outcome)
         .filter(|it| *it == Ok(AtomicReply::Flag(true)))
         .count();
-    assert!(granted <= 1, "the lock was granted twice");
+    assert_eq!(granted, 1);
 }
 
 #[test]
-fn with_a_majority_required_a_reply_waits_for_replication() {
-    let mut world = with_majority(3);
-    let name = world.key_with_home(0);
-    world.push(0, &name, &["a"]);
+fn a_reply_waits_for_replication() {
+    let mut world = World::new(3);
+    world.push(0, KEY, &["a"]);
     world.settle();
     let mut warm = world.call(0, incr("other"));
     world.flush();
     assert!(warm.outcome().is_some());
-    let mut call = world.call(0, pop(&name));
+    let mut call = world.call(0, pop(KEY));
     assert_eq!(call.outcome(), None, "nobody else has it yet");
     world.flush();
     assert_eq!(call.outcome(), Some(Ok(value("a"))));
@@ -581,29 +527,27 @@ fn with_a_majority_required_a_reply_waits_for_replication() {
 #[test]
 fn the_longest_waiter_gets_the_first_element() {
     let mut world = World::new(3);
-    let name = world.key_with_home(0);
     let mut waits = Vec::new();
     for node in [2, 0, 1, 2] {
-        waits.push(world.blpop(node, &[&name]).1);
+        waits.push(world.blpop(node, &[KEY]).1);
         world.advance(1);
         world.flush();
     }
     for (n, text) in ["a", "b", "c", "d"].iter().enumerate() {
-        world.push(n % 3, &name, &[text]);
+        world.push(n % 3, KEY, &[text]);
         world.flush();
         let got = waits[n].try_recv().unwrap().unwrap().unwrap();
-        assert_eq!(got, Some((key(&name), key(text))), "{n}");
+        assert_eq!(got, Some((key(KEY), key(text))), "{n}");
     }
     world.settle_and_prune();
     world.assert_no_open_calls();
-    assert_eq!(world.elements(0, &name).len(), 0);
+    assert_eq!(world.elements(0, KEY).len(), 0);
 }
 
 #[test]
-fn a_blocked_pop_takes_from_the_first_non_empty_list_across_homes() {
+fn a_blocked_pop_takes_from_the_first_non_empty_list() {
     let mut world = World::new(3);
-    let names: Vec<String> = (0..3).map(|home| world.key_with_home(home)).collect();
-    let keys: Vec<&str> = names.iter().map(String::as_str).collect();
+    let keys = ["k0", "k1", "k2"];
     world.push(0, keys[2], &["z"]);
     world.push(0, keys[1], &["y"]);
     world.flush();
@@ -636,74 +580,44 @@ fn a_blocked_pop_takes_from_the_first_non_empty_list_across_homes() {
 #[test]
 fn a_blocked_pop_keeps_its_queue_position_after_failover() {
     let mut world = World::new(3);
-    let name = world.key_with_home(0);
-    let mut first = world.blpop(1, &[&name]).1;
+    let mut first = world.blpop(1, &[KEY]).1;
     world.advance(1);
-    let mut second = world.blpop(2, &[&name]).1;
+    let mut second = world.blpop(2, &[KEY]).1;
     world.flush();
     world.mark_down(0);
     world.run_rounds_on(&[1, 2], 10);
-    world.push(2, &name, &["a"]);
+    world.push(2, KEY, &["a"]);
     world.run_rounds_on(&[1, 2], 10);
     assert_eq!(
         first.try_recv().unwrap(),
-        Some(Ok(Some((key(&name), key("a")))))
+        Some(Ok(Some((key(KEY), key("a")))))
     );
     assert_eq!(second.try_recv().unwrap(), None);
 }
 
-/// A home that takes over a second key of a blocking pop must be notified of that key.
-#[test]
-fn a_blocked_pop_waits_on_both_lists_when_one_home_takes_over_the_other() {
-    let mut world = World::new(3);
-    let names: Vec<String> = (0..3).map(|home| world.key_with_home(home)).collect();
-    let mut waits: Vec<_> = (1..3)
-        .flat_map(|home| [(1, home), (2, home)])
-        .map(|(node, home)| world.blpop(node, &[&names[home], &names[0]]).1)
-        .collect();
-    world.flush();
-    world.mark_down(0);
-    world.run_rounds_on(&[1, 2], 10);
-    world.push(1, &names[0], &["a", "b", "c", "d"]);
-    world.run_rounds_on(&[1, 2], 10);
-    for wait in &mut waits {
-        assert!(matches!(wait.try_recv(), Ok(Some(Ok(Some(_))))));
-    }
-}
-
 #[test]
 fn a_dropped_blocked_pop_leaves_the_queue_and_consumes_no_element() {
-    let mut world = World::new(2);
-    let name = world.key_with_home(0);
-    let (number, outcome) = world.blpop(1, &[&name]);
+    let mut world = World::new(3);
+    let (number, outcome) = world.blpop(1, &[KEY]);
     world.flush();
     drop(outcome);
     world.nodes[1].cancel_blocking_pop(number);
     world.settle();
     world.assert_no_open_calls();
-    world.push(0, &name, &["a"]);
+    world.push(0, KEY, &["a"]);
     world.settle();
-    assert_eq!(world.elements(1, &name), ["a"]);
+    assert_eq!(world.elements(1, KEY), ["a"]);
     // Dropped while the element is already in flight.
-    let (number, outcome) = world.blpop(1, &[&name]);
-    for _ in 0..3 {
-        world.transmit(1, usize::MAX);
-        while world.deliver(1, 0, false) {}
-        world.nodes[0].drive_atomic(world.now);
-        world.transmit(0, usize::MAX);
-        if world.elements(0, &name).is_empty() {
-            break;
-        }
-        while world.deliver(0, 1, false) {}
-        let now = world.now;
-        world.nodes[1].drive_atomic(now);
-    }
-    assert!(world.elements(0, &name).is_empty(), "taken at the home");
+    let (number, outcome) = world.blpop(1, &[KEY]);
+    world.deliver_all(1, 0);
+    world.deliver_all(0, 1);
+    world.commit_without_caller();
+    assert!(world.elements(0, KEY).is_empty(), "taken at the leader");
     drop(outcome);
     world.nodes[1].cancel_blocking_pop(number);
     world.settle_and_prune();
     assert_eq!(
-        (world.elements(0, &name), world.elements(1, &name)),
+        (world.elements(0, KEY), world.elements(1, KEY)),
         (vec!["a".into()], vec!["a".into()])
     );
     world.assert_no_open_calls();
@@ -723,11 +637,10 @@ fn a_blocked_pop_returns_nothing_on_timeout() {
 #[test]
 fn a_blocked_pop_of_another_type_fails_at_once() {
     let mut world = World::new(2);
-    for home in 0..2 {
-        let name = world.key_with_home(home);
-        world.set(0, &name, "text");
-        world.flush();
-        let mut outcome = world.blpop(0, &[&name]).1;
+    world.set(0, KEY, "text");
+    world.flush();
+    for caller in 0..2 {
+        let mut outcome = world.blpop(caller, &[KEY]).1;
         world.flush();
         assert!(matches!(
             outcome.try_recv().unwrap(),
@@ -746,8 +659,7 @@ fn calls_and_blocked_pops_have_a_cap() {
         ..Limits::default()
     };
     let mut world = World::with_limits(2, &limits);
-    let name = world.key_with_home(0);
-    let mut calls: Vec<CallHandle> = (0..3).map(|_| world.call(1, pop(&name))).collect();
+    let mut calls: Vec<CallHandle> = (0..3).map(|_| world.call(1, pop(KEY))).collect();
     assert!(calls[..2].iter_mut().all(|call| call.outcome().is_none()));
     let over = Error::TooMany {
         what: "pending atomic commands",
@@ -771,37 +683,27 @@ fn calls_and_blocked_pops_have_a_cap() {
 }
 
 #[test]
-fn a_joiner_that_becomes_home_knows_the_earlier_replies() {
-    let mut world = World::new(2);
-    let name = world.key_with_home(0);
-    let mut call = world.call(1, incr(&name));
-    for _ in 0..4 {
-        world.transmit(1, usize::MAX);
-        while world.deliver(1, 0, false) {}
-        world.nodes[0].drive_atomic(world.now);
-        world.transmit(0, usize::MAX);
-        if world.get(0, &name).is_some() {
-            break;
-        }
-        while world.deliver(0, 1, false) {}
-    }
+fn a_joiner_knows_the_earlier_replies() {
+    let mut world = World::new(3);
+    let mut call = world.call(1, incr(KEY));
+    world.commit_without_caller();
     assert_eq!(
-        (world.get(0, &name).as_deref(), call.outcome()),
+        (world.get(0, KEY).as_deref(), call.outcome()),
         (Some("1"), None)
     );
-    world.cut(0, 1);
-    // A joiner loads a snapshot from the home before the caller receives the reply.
-    world.nodes[0]
-        .replica
-        .origins
-        .get_mut(crate::format::dot::OriginIx::new(0))
-        .log
-        .clear();
-    world.add_with_peers(member(2, 1), Limits::default(), &[0]);
-    world.settle();
-    assert_eq!(world.get(2, &name).as_deref(), Some("1"));
-    let caller = world.origin(1);
-    assert!(world.nodes[2].atomic.replies.contains(caller, 1));
+    world.isolate(1);
+    // A joiner loads a snapshot before the caller receives the reply.
+    world.clear_logs(0);
+    world.clear_logs(2);
+    let joiner = world.add_with_peers(member(3, 1), Limits::default(), &[0, 2]);
+    world.run_rounds(60);
+    assert_eq!(world.get(joiner, KEY).as_deref(), Some("1"));
+    assert!(
+        world.nodes[joiner]
+            .atomic
+            .replies
+            .contains(world.origin(1), 1)
+    );
 }
 
 #[derive(Debug, Clone)]
@@ -857,7 +759,6 @@ fn popped_elements(
 fn run(
     world: &mut World,
     steps: &[Step],
-    mut after_step: impl FnMut(&mut World),
 ) -> (
     Vec<CallHandle>,
     Vec<oneshot::Receiver<Result<BlockingPopReply>>>,
@@ -895,7 +796,6 @@ fn run(
             .nodes
             .iter_mut()
             .for_each(|node| node.drive_atomic(now));
-        after_step(world);
     }
     (calls, waits, pushed)
 }
@@ -911,33 +811,13 @@ fn heal(world: &mut World) {
 }
 
 proptest! {
-    /// With a majority required, a key has one home at a time, and no element is delivered twice or
-    /// lost. This holds for any membership views and any delays.
+    /// This holds for any membership views and any delays.
     #[test]
-    fn with_a_majority_required_no_element_is_delivered_twice_and_none_is_lost(
+    fn no_element_is_delivered_twice_and_none_is_lost(
         steps in prop::collection::vec(step(), 1..200),
     ) {
-        let mut world = with_majority(3);
-        let (mut calls, mut waits, pushed) = run(&mut world, &steps, |world| {
-            let now = world.now;
-            let serving = world.nodes.iter_mut().filter_map(|node| {
-                (node.is_home(b"q") && node.check_lease(now)).then(|| node.origin())
-            });
-            let serving: Vec<Origin> = serving.collect();
-            assert!(serving.len() <= 1, "{serving:?} serve at the same time");
-        });
-        heal(&mut world);
-        assert_delivered_once(&mut world, &mut calls, &mut waits, pushed);
-    }
-
-    /// With stable membership, the same holds without a majority.
-    #[test]
-    fn with_stable_membership_no_element_is_delivered_twice_and_none_is_lost(
-        mut steps in prop::collection::vec(step(), 1..220),
-    ) {
-        steps.retain(|step| !matches!(step, Step::SetStatus(..) | Step::Cut(..)));
         let mut world = World::new(3);
-        let (mut calls, mut waits, pushed) = run(&mut world, &steps, |_| {});
+        let (mut calls, mut waits, pushed) = run(&mut world, &steps);
         heal(&mut world);
         assert_delivered_once(&mut world, &mut calls, &mut waits, pushed);
     }

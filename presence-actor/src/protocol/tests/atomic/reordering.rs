@@ -5,14 +5,12 @@
 
 use super::*;
 
-/// The request may overtake the caller's own push. The home must apply the push first.
+/// The request may overtake the caller's own push. The leader must apply the push first.
 #[test]
 fn a_pop_sees_an_earlier_push_from_the_same_node() {
     let mut world = World::new(2);
-    let name = world.key_with_home(0);
-    world.run_until_serving(0, &[0, 1]);
-    world.push(1, &name, &["a"]);
-    let mut popped = world.call(1, pop(&name));
+    world.push(1, KEY, &["a"]);
+    let mut popped = world.call(1, pop(KEY));
     world.flush_frame_by_frame();
     assert_eq!(
         popped.outcome(),
@@ -21,17 +19,15 @@ fn a_pop_sees_an_earlier_push_from_the_same_node() {
     );
 }
 
-/// The request may overtake the caller's own write. The home must not treat the key as missing.
+/// The request may overtake the caller's own write. The leader must not treat the key as missing.
 #[test]
 fn set_nx_sees_an_earlier_set_from_the_same_node() {
     let mut world = World::new(2);
-    let name = world.key_with_home(0);
-    world.run_until_serving(0, &[0, 1]);
-    world.set(1, &name, "mine");
+    world.set(1, KEY, "mine");
     let mut nx = world.call(
         1,
         AtomicCommand::SetNx {
-            key: key(&name),
+            key: key(KEY),
             value: key("other"),
             seconds: None,
         },
@@ -41,6 +37,6 @@ fn set_nx_sees_an_earlier_set_from_the_same_node() {
         nx.outcome(),
         Some(Ok(AtomicReply::Flag(false))),
         "and the value is {:?}",
-        world.get_on_all(&name)
+        world.get_on_all(KEY)
     );
 }

@@ -9,7 +9,6 @@ fn cluster(nodes: usize, cluster_size: usize) -> World {
     let mut world = World::with_limits(
         nodes,
         &Limits {
-            home_requires: HomeRequires::Majority,
             cluster_size,
             ..Limits::default()
         },

@@ -1,9 +1,6 @@
-//! Grants queue behind operations on a saturated link. That must not make a home node serve without
-//! those operations.
+//! A node behind a saturated link lacks recent results. That must not make it grant a held lock.
 
-use super::faults::keys_where;
 use super::*;
-use crate::protocol::StateEvent;
 use crate::protocol::tests::replication::catching_up::{is_ready, joining};
 use crate::protocol::tests::replication::thin_network::ThinNetwork;
 
@@ -36,12 +33,11 @@ fn a_joining_node_grants_no_held_lock() {
 }
 
 #[test]
-fn a_lagging_node_that_inherits_a_lock_waits_for_it() {
+fn a_lagging_node_gets_no_held_lock_when_the_leader_fails() {
     for nodes in [3, 4] {
         let thin = nodes - 1;
         let mut network = ThinNetwork::new(World::new(nodes), thin, 125_000);
-        let world = &network.world;
-        let locks = keys_where(20, |key| world.home(0, key) == 1);
+        let locks: Vec<String> = (0..20).map(|n| format!("lock:{n}")).collect();
         // All nodes have a backlog for the thin one.
         for player in 0..800 {
             (network.world).set(
@@ -53,11 +49,7 @@ fn a_lagging_node_that_inherits_a_lock_waits_for_it() {
         for lock in &locks {
             assert!(is_granted(&mut network, 0, lock));
         }
-        let events = std::iter::from_fn(|| network.world.nodes[1].poll_event());
-        let is_blame = |event: &_| matches!(event, StateEvent::ServingWithoutPeers { .. });
-        assert_eq!(events.filter(is_blame).count(), 0, "it is not unresponsive");
-        network.world.mark_down(1);
-        let inherited = (locks.iter()).find(|lock| network.world.home(thin, lock) == thin);
-        assert!(!is_granted(&mut network, thin, inherited.unwrap()));
+        network.world.mark_down(0);
+        assert!(!is_granted(&mut network, thin, &locks[19]));
     }
 }

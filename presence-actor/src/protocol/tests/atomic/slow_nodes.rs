@@ -1,14 +1,13 @@
-//! Slow nodes: they give up the lead or their keys, and get their keys back when they recover.
+//! Slow nodes: they give up the lead, and may lead again when they recover.
 
 use std::collections::BTreeSet;
 
-use super::faults::{ROUND_MS, key_where};
+use super::faults::ROUND_MS;
 use super::*;
 use crate::protocol::{State, StateEvent};
 use crate::telemetry::health::{Condition, SlowCause};
 
-/// A link is down for this many gossip rounds, and then up for as many. That is below the time after
-/// which a home node proceeds alone.
+/// A link is down for this many gossip rounds, and then up for as many.
 const FLAP_ROUNDS: usize = 8;
 
 /// Enough for a node to be found slow, and for it to recover.
@@ -25,14 +24,7 @@ fn cluster(count: usize, limits: impl Fn(usize) -> Limits) -> World {
     world
 }
 
-fn majority(_: usize) -> Limits {
-    Limits {
-        home_requires: HomeRequires::Majority,
-        ..Limits::default()
-    }
-}
-
-fn any(_: usize) -> Limits {
+fn defaults(_: usize) -> Limits {
     Limits::default()
 }
 
@@ -102,7 +94,7 @@ impl World {
 #[ignore = "slow"]
 fn a_flapping_leader_loses_the_lead_once() {
     for count in [3, 5] {
-        let mut world = cluster(count, majority);
+        let mut world = cluster(count, defaults);
         let before = world.leader_changes();
         assert!(world.nodes[0].is_leader());
         world.flap(&[0], FLAPS);
@@ -123,7 +115,7 @@ fn a_flapping_leader_loses_the_lead_once() {
 /// On a saturated link, each further trip takes longer than the one before.
 #[test]
 fn a_verdict_does_not_wait_for_the_reply_to_a_probe() {
-    let mut world = cluster(3, any);
+    let mut world = cluster(3, defaults);
     world.settle();
     world.flap(&[0], 1);
     for _ in 0..3 * FLAP_ROUNDS {
@@ -137,7 +129,7 @@ fn a_verdict_does_not_wait_for_the_reply_to_a_probe() {
 
 #[test]
 fn the_lead_stays_if_all_voters_are_equally_slow() {
-    let mut world = cluster(3, majority);
+    let mut world = cluster(3, defaults);
     let before = world.leader_changes();
     world.flap(&[0, 1, 2], 2 * FLAPS);
     for cut_off in [0, 1, 2].repeat(FLAPS) {
@@ -149,7 +141,7 @@ fn the_lead_stays_if_all_voters_are_equally_slow() {
 
 #[test]
 fn the_next_leader_loses_the_lead_if_it_becomes_slow_too() {
-    let mut world = cluster(3, majority);
+    let mut world = cluster(3, defaults);
     world.flap(&[0], FLAPS);
     assert!(world.nodes[1].is_leader());
     world.flap(&[1], 3 * FLAPS);
@@ -159,7 +151,7 @@ fn the_next_leader_loses_the_lead_if_it_becomes_slow_too() {
 
 #[test]
 fn a_load_that_slows_down_any_leader_moves_the_lead_once() {
-    let mut world = cluster(3, majority);
+    let mut world = cluster(3, defaults);
     let before = world.leader_changes();
     let starve_the_leader = |world: &mut World, times| {
         for _ in 0..times {
@@ -192,7 +184,7 @@ fn a_load_that_slows_down_any_leader_moves_the_lead_once() {
 
 #[test]
 fn a_slow_node_is_not_elected_when_the_leader_crashes() {
-    let mut world = cluster(3, majority);
+    let mut world = cluster(3, defaults);
     world.flap(&[0], FLAPS);
     world.mark_down(1);
     world.run_rounds_on(&[0, 2], 10);
@@ -200,14 +192,13 @@ fn a_slow_node_is_not_elected_when_the_leader_crashes() {
 }
 
 #[test]
-fn a_flapping_home_node_hands_over_its_keys_and_no_ticket_repeats() {
-    let mut world = cluster(3, any);
-    let key = key_where(|key| world.home(0, key) == 0);
-    assert!(!world.is_served_without(&[0], 1, &key));
+fn a_flapping_leader_hands_over_and_no_ticket_repeats() {
+    let mut world = cluster(3, defaults);
+    assert!(!world.is_served_without(&[0], 1, KEY));
     let mut calls = Vec::new();
     for cut_off in [&[][..], &[0]].repeat(FLAPS) {
         for _ in 0..FLAP_ROUNDS {
-            calls.extend((0..3).map(|node| world.call(node, incr(&key))));
+            calls.extend((0..3).map(|node| world.call(node, incr(KEY))));
             world.run_round_without(cut_off);
         }
     }
@@ -216,27 +207,30 @@ fn a_flapping_home_node_hands_over_its_keys_and_no_ticket_repeats() {
     let tickets = calls.iter_mut().map(|it| it.outcome().unwrap().unwrap());
     let tickets: BTreeSet<i64> = tickets.map(AtomicReply::into_number).collect();
     assert_eq!(tickets.len(), calls.len());
-    assert!(world.is_served_without(&[0], 1, &key));
+    assert!(world.is_served_without(&[0], 1, KEY));
 
     world.run_rounds(RECOVERY_ROUNDS);
     assert_eq!(world.slow(), [""; 0]);
-    assert_eq!(world.home(1, &key), 0);
 }
 
 #[test]
 #[ignore = "slow"]
-fn slow_nodes_are_found_among_many() {
-    let mut world = cluster(12, any);
-    world.flap(&[3, 7], 2 * FLAPS);
-    assert_eq!(world.slow(), ["n3", "n7"]);
+fn slow_voters_are_found_among_many_nodes() {
+    let mut world = cluster(12, defaults);
+    world.flap(&[1, 3], 2 * FLAPS);
+    assert_eq!(world.slow(), ["n1", "n3"]);
 }
 
 #[test]
 fn slow_nodes_serve_again_when_no_other_remains() {
-    let mut world = cluster(5, any);
+    let mut world = cluster(5, defaults);
     world.flap(&[0, 1], FLAPS);
     assert_eq!(world.slow(), ["n0", "n1"]);
-    (2..5).for_each(|node| world.mark_down(node));
+    for node in 2..5 {
+        world.mark_down(node);
+        let origin = world.origin(node);
+        (0..2).for_each(|survivor| world.nodes[survivor].handle_member_exited(origin));
+    }
     world.run_rounds_on(&[0, 1], 2);
     assert_eq!(
         ticket(&mut world, 0, &[0, 1]),
@@ -257,22 +251,8 @@ fn the_only_node_in_primary_mode_remains_the_primary() {
 }
 
 #[test]
-fn a_recovered_primary_waits_for_its_lease() {
-    let mut world = cluster(3, |_| Limits {
-        is_primary_candidate: true,
-        ..Limits::default()
-    });
-    world.flap(&[0], FLAPS);
-    while world.nodes[0].poll_event().is_some() {}
-    world.run_rounds(RECOVERY_ROUNDS);
-    assert!(world.nodes[0].is_primary());
-    let mut events = std::iter::from_fn(|| world.nodes[0].poll_event());
-    assert!(!events.any(|it| matches!(it, StateEvent::ServingWithoutPeers { .. })));
-}
-
-#[test]
 fn a_node_remains_slow_through_a_rolling_restart_of_the_others() {
-    let mut world = cluster(3, any);
+    let mut world = cluster(3, defaults);
     world.flap(&[0], FLAPS);
     while world.nodes[0].poll_event().is_some() {}
     for node in [1, 2] {
@@ -287,7 +267,7 @@ fn a_node_remains_slow_through_a_rolling_restart_of_the_others() {
 
 #[test]
 fn a_new_link_learns_what_was_announced_meanwhile() {
-    let mut world = cluster(5, any);
+    let mut world = cluster(5, defaults);
     world.cut(0, 4);
     world.flap(&[0], FLAPS);
     world.link(0, 4);

@@ -1,4 +1,4 @@
-//! Streams keep their order across home nodes, and their type across concurrent removals.
+//! Streams keep their order across leaders, and their type across concurrent removals.
 
 use super::*;
 use crate::format::atomic::{Edit, NewEntry, NewEntryId, StreamTrim, TrimThreshold};
@@ -52,33 +52,28 @@ impl World {
 }
 
 #[test]
-fn no_node_sees_a_new_homes_entry_before_the_last_one_of_the_old_home() {
+fn no_node_sees_a_new_leaders_entry_before_the_last_one_of_the_old_leader() {
+    let (next, reader) = (1, 2);
     let mut world = World::new(3);
-    let name = world.key_with_home(2);
-    world.mark_down(2);
-    let next_home = world.home(0, &name);
-    let reader = 1 - next_home;
-
-    let mut world = World::new(3);
-    let mut ids = vec![world.append(2, &name)];
-    ids.push(added_id(&mut world.call(2, xadd(&name, None))));
-    world.pass(2, next_home);
-    world.isolate(2);
-    world.mark_down(2);
-    assert_eq!(world.stream_ids(reader, &name), ids[..1]);
-    let mut call = world.call(next_home, xadd(&name, None));
+    let mut ids = vec![world.append(0, KEY)];
+    let mut last = world.call(0, xadd(KEY, None));
+    world.exchange(&[0, next]);
+    ids.push(added_id(&mut last));
+    world.mark_down(0);
+    assert_eq!(world.stream_ids(reader, KEY), ids[..1]);
+    let mut call = world.call(next, xadd(KEY, None));
     let mut seen = Vec::new();
     for _ in 0..40 {
-        for (from, to) in [(next_home, reader), (reader, next_home)] {
+        for (from, to) in [(next, reader), (reader, next)] {
             world.pass(from, to);
-            seen.push(world.stream_ids(reader, &name));
+            seen.push(world.stream_ids(reader, KEY));
         }
         world.advance(200);
-        world.gossip(next_home);
+        world.gossip(next);
         world.gossip(reader);
     }
     world.run_rounds(10);
-    seen.push(world.stream_ids(reader, &name));
+    seen.push(world.stream_ids(reader, KEY));
     ids.push(added_id(&mut call));
     assert!(ids.is_sorted_by(|a, b| a < b), "{ids:?}");
     assert!(seen.iter().all(|seen| ids.starts_with(seen)), "{seen:?}");
@@ -86,45 +81,40 @@ fn no_node_sees_a_new_homes_entry_before_the_last_one_of_the_old_home() {
 }
 
 #[test]
-fn the_next_home_does_not_repeat_an_append_that_trimmed() {
+fn the_next_leader_does_not_repeat_an_append_that_trimmed() {
     for len in [0, 1, 2] {
         let mut world = World::new(3);
-        let name = world.key_with_home(2);
-        world.append(0, &name);
-        world.append(0, &name);
-        let mut call = world.call(0, xadd(&name, Some(max_len(len))));
-        world.pass(0, 2);
-        world.pass(2, 1);
-        world.isolate(2);
-        world.mark_down(2);
+        world.append(0, KEY);
+        world.append(0, KEY);
+        let mut call = world.call(1, xadd(KEY, Some(max_len(len))));
+        world.commit_without_caller();
+        world.mark_down(0);
         world.run_rounds(30);
-        let stream = world.nodes[0].stream(name.as_bytes(), world.now);
+        let stream = world.nodes[1].stream(KEY.as_bytes(), world.now);
         let stream = stream.unwrap().unwrap();
         assert_eq!(stream.len() as u64, len);
         assert_eq!(stream.totals().last_id, added_id(&mut call));
         assert_eq!(stream.totals().entries_added, 3);
-        assert_eq!(world.nodes[0].digest(), world.nodes[2].digest());
+        assert_eq!(world.nodes[0].digest(), world.nodes[1].digest());
     }
 }
 
 #[test]
 fn an_entry_that_survives_a_concurrent_del_is_still_a_stream() {
     let mut world = World::new(2);
-    let name = world.key_with_home(1);
-    world.append(1, &name);
-    world.del(0, &name);
-    let survivor = world.append(1, &name);
+    world.append(0, KEY);
+    world.del(1, KEY);
+    let survivor = world.append(0, KEY);
     world.settle_and_prune();
-    assert_eq!(world.stream_ids(0, &name), [survivor]);
+    assert_eq!(world.stream_ids(0, KEY), [survivor]);
     world.assert_converged();
 }
 
 #[test]
 fn concurrent_removals_keep_the_last_id_and_the_expiry() {
     let mut world = World::new(3);
-    let name = world.key_with_home(2);
-    let ids = [world.append(2, &name), world.append(2, &name)];
-    let (key, now) = (name.as_bytes(), world.now);
+    let ids = [world.append(2, KEY), world.append(2, KEY)];
+    let (key, now) = (KEY.as_bytes(), world.now);
     world.nodes[2].replica.expire(key, 1000, now).unwrap();
     world.flush();
     let trimmed = world.nodes[0].replica.trim_stream(key, max_len(0), now);
@@ -143,40 +133,19 @@ fn concurrent_removals_keep_the_last_id_and_the_expiry() {
 #[test]
 fn a_concurrent_push_adds_no_entry() {
     let mut world = World::new(2);
-    let name = world.key_with_home(1);
-    let mut warm = world.call(1, pop(&name));
-    world.flush();
-    assert_eq!(warm.outcome(), Some(Ok(AtomicReply::Nil)));
-    world.push(0, &name, &["element"]);
-    let id = world.append(1, &name);
-    assert_eq!(world.stream_ids(0, &name), [id]);
-    let stream = world.nodes[0].stream(name.as_bytes(), world.now);
+    world.push(1, KEY, &["element"]);
+    let id = world.append(0, KEY);
+    assert_eq!(world.stream_ids(0, KEY), [id]);
+    let stream = world.nodes[0].stream(KEY.as_bytes(), world.now);
     assert_eq!(stream.unwrap().unwrap().len(), 1);
 }
 
 #[test]
-fn ids_grow_after_a_del_while_they_are_ahead_of_the_clock() {
-    let mut world = World::new(3);
-    let name = world.key_with_home(0);
-    world.append(0, &name);
-    world.add(member(3, 0), Limits::default());
-    world.flush();
-    let name = world.key_with_home(0);
-    let mut call = world.call(0, xadd(&name, None));
-    world.flush();
-    let before = added_id(&mut call);
-    assert!(before.ms > world.now.0);
-    world.del(0, &name);
-    assert!(world.append(0, &name) > before);
-}
-
-#[test]
-fn a_remote_home_reports_wrong_types_by_name() {
+fn a_remote_leader_reports_wrong_types_by_name() {
     let mut world = World::new(2);
-    let name = world.key_with_home(1);
-    world.append(0, &name);
-    for command in [pop(&name), incr(&name)] {
-        let mut call = world.call(0, command);
+    world.append(0, KEY);
+    for command in [pop(KEY), incr(KEY)] {
+        let mut call = world.call(1, command);
         world.flush();
         let error = call.outcome().unwrap().unwrap_err();
         assert!(
@@ -184,11 +153,11 @@ fn a_remote_home_reports_wrong_types_by_name() {
             "{error}"
         );
     }
-    world.set(0, &name, "text");
-    let mut call = world.call(0, xadd(&name, None));
+    world.set(0, KEY, "text");
+    let mut call = world.call(1, xadd(KEY, None));
     world.flush();
     let expected = Error::NotAStream {
-        key: name.into(),
+        key: KEY.into(),
         found: Type::String,
     };
     assert_eq!(call.outcome(), Some(Err(expected)));

@@ -46,11 +46,11 @@ fn an_atomic_command_can_carry_the_largest_value_in_both_directions() {
     let largest = Limits::default().max_value_bytes;
     set(&mut world, 0, largest).unwrap();
     world.flush();
-    let caller = usize::from(world.nodes[0].is_home(b"k"));
+    let caller = 1;
     let (key, value) = (b"k"[..].into(), vec![8; largest][..].into());
     let call = world.nodes[caller].call(AtomicCommand::Getset { key, value }, world.now);
     let Ok(CallStart::Pending { mut outcome, .. }) = call else {
-        panic!("the caller is not the home node");
+        panic!("the call does not wait");
     };
     for _ in 0..5 {
         for node in &mut world.nodes {

@@ -406,18 +406,14 @@ fn a_peer_that_reads_nothing_is_overwhelmed_past_the_cap() {
 
 #[test]
 #[ignore = "slow"]
-fn a_home_queues_commands_up_to_the_limit_and_then_replies_overloaded() {
+fn a_leader_queues_commands_up_to_the_limit_and_then_replies_overloaded() {
     let mut world = World::new(2);
     let (caller, now) = (world.origin(1), world.now);
-    let home = &mut world.nodes[0];
-    let key = (0..100)
-        .map(|n| format!("k{n}"))
-        .find(|key| home.is_home(key.as_bytes()))
-        .unwrap();
+    let leader = &mut world.nodes[0];
     let request = |number| {
         let command = AtomicCommand::Pop {
             end: End::Left,
-            key: key.as_bytes().into(),
+            key: b"k"[..].into(),
             wait: None,
         };
         wire::encode(&Frame::AtomicRequest {
@@ -425,15 +421,17 @@ fn a_home_queues_commands_up_to_the_limit_and_then_replies_overloaded() {
             command,
             after: 0,
             dependencies: Vec::new(),
+            observed: Vec::new(),
         })
     };
-    // The frames arrive back to back, so the home has no time to obtain a lease from its peer.
+    // The frames arrive back to back, so the leader has no time to start a round.
     for number in 1..=MAX_PARKED_COMMANDS as u64 + 1 {
-        home.handle_frame(caller, &request(number).into(), now)
+        leader
+            .handle_frame(caller, &request(number).into(), now)
             .unwrap();
     }
     let mut replies = Vec::new();
-    while let Some(frame) = home.poll_stream(caller) {
+    while let Some(frame) = leader.poll_stream(caller) {
         if let Ok(Frame::AtomicReply { number, outcome }) = wire::decode(&mut &frame[..]) {
             replies.push((number, outcome));
         }

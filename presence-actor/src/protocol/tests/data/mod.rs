@@ -6,6 +6,7 @@ mod conflicts;
 mod expired_keys;
 mod expiry;
 mod inspect;
+mod leaderless_expiry;
 mod oracle;
 mod overwrite;
 mod ownership;

@@ -7,8 +7,6 @@ use crate::format::dot::Owner;
 use crate::format::element::End;
 use crate::protocol::StateEvent;
 use crate::protocol::tests::world::{ROUND_MS, World, drain};
-use crate::types::home_requires::HomeRequires;
-use crate::types::limits::Limits;
 use crate::types::notification_flags::NotificationFlags;
 use crate::types::reply::Ttl;
 
@@ -16,12 +14,8 @@ const KEYS: [&[u8]; 5] = [b"string", b"counter", b"hash", b"set", b"list"];
 const TTL_SECONDS: i64 = 10;
 const ROUNDS_PAST_DEADLINE: usize = 60;
 
-fn world_with_keys(nodes: usize, home_requires: HomeRequires) -> World {
-    let limits = Limits {
-        home_requires,
-        ..Limits::default()
-    };
-    let mut world = World::with_limits(nodes, &limits);
+fn world_with_keys(nodes: usize) -> World {
+    let mut world = World::new(nodes);
     let (now, shared) = (world.now, Owner::SHARED);
     world.incrby(nodes - 1, "counter", 2);
     world.flush();
@@ -97,23 +91,21 @@ fn heal(world: &mut World, node: usize) {
 #[test]
 fn a_node_that_wakes_from_a_pause_removes_no_renewed_key() {
     for nodes in [2, 3] {
-        for home_requires in [HomeRequires::Any, HomeRequires::Majority] {
-            let mut world = world_with_keys(nodes, home_requires);
-            world.mark_down(0);
-            renew(&mut world, 1);
-            let written = world.nodes[0].last_seq();
-            world.advance(ROUNDS_PAST_DEADLINE as u64 * ROUND_MS);
-            world.run_rounds(2);
-            heal(&mut world, 0);
-            assert_eq!(world.nodes[0].last_seq(), written);
-            assert_whole(&world);
-        }
+        let mut world = world_with_keys(nodes);
+        world.mark_down(0);
+        renew(&mut world, 1);
+        let written = world.nodes[0].last_seq();
+        world.advance(ROUNDS_PAST_DEADLINE as u64 * ROUND_MS);
+        world.run_rounds(2);
+        heal(&mut world, 0);
+        assert_eq!(world.nodes[0].last_seq(), written);
+        assert_whole(&world);
     }
 }
 
 #[test]
 fn a_renewal_that_is_in_flight_at_the_deadline_holds() {
-    let mut world = world_with_keys(3, HomeRequires::Any);
+    let mut world = world_with_keys(3);
     renew(&mut world, 1);
     let written = world.nodes[0].last_seq();
     world.advance(ROUNDS_PAST_DEADLINE as u64 * ROUND_MS);
@@ -124,7 +116,7 @@ fn a_renewal_that_is_in_flight_at_the_deadline_holds() {
 
 #[test]
 fn a_minority_removes_nothing_and_says_so_even_after_the_others_have_timed_out() {
-    let mut world = world_with_keys(3, HomeRequires::Any);
+    let mut world = world_with_keys(3);
     partition(&mut world, 0);
     world.run_rounds(ROUNDS_PAST_DEADLINE + 30);
     let events: Vec<_> = std::iter::from_fn(|| world.nodes[0].poll_event()).collect();
@@ -145,7 +137,7 @@ fn a_minority_removes_nothing_and_says_so_even_after_the_others_have_timed_out()
 fn a_renewal_on_either_side_of_a_partition_holds() {
     for nodes in [2, 3, 5] {
         for (cut_off, renewer) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
-            let mut world = world_with_keys(nodes, HomeRequires::Any);
+            let mut world = world_with_keys(nodes);
             partition(&mut world, cut_off);
             renew(&mut world, renewer);
             world.run_rounds(ROUNDS_PAST_DEADLINE);
@@ -157,7 +149,7 @@ fn a_renewal_on_either_side_of_a_partition_holds() {
 
 #[test]
 fn a_write_on_a_node_that_takes_the_key_for_expired_keeps_the_renewed_data() {
-    let mut world = world_with_keys(3, HomeRequires::Any);
+    let mut world = world_with_keys(3);
     partition(&mut world, 0);
     renew(&mut world, 1);
     world.run_rounds(ROUNDS_PAST_DEADLINE);
@@ -176,7 +168,7 @@ fn a_write_on_a_node_that_takes_the_key_for_expired_keeps_the_renewed_data() {
 
 #[test]
 fn a_restored_key_loses_to_a_later_write_and_a_deleted_one_is_not_restored() {
-    let mut world = world_with_keys(3, HomeRequires::Any);
+    let mut world = world_with_keys(3);
     partition(&mut world, 0);
     renew(&mut world, 0);
     world.del(1, "set");
@@ -201,7 +193,7 @@ fn a_restored_key_loses_to_a_later_write_and_a_deleted_one_is_not_restored() {
 
 #[test]
 fn a_write_that_keeps_the_deadline_does_not_undo_a_concurrent_renewal() {
-    let mut world = world_with_keys(2, HomeRequires::Any);
+    let mut world = world_with_keys(2);
     renew(&mut world, 0);
     let (now, replica) = (world.now, &mut world.nodes[1].replica);
     replica
@@ -213,39 +205,34 @@ fn a_write_that_keeps_the_deadline_does_not_undo_a_concurrent_renewal() {
 
 #[test]
 fn keys_are_removed_in_time_and_reported_once_while_any_one_node_is_down() {
-    for (nodes, down) in [(2, 0), (2, 1), (3, 0), (3, 1)] {
-        for home_requires in [HomeRequires::Any, HomeRequires::Majority] {
-            if (nodes, home_requires) == (2, HomeRequires::Majority) {
-                continue; // there is no leader
-            }
-            let mut world = world_with_keys(nodes, home_requires);
-            let (now, up) = (world.now, 1 - down);
-            let flags = NotificationFlags::parse(b"Ex").unwrap();
-            world.nodes[up]
-                .replica
-                .set_notification_flags(flags, now)
-                .unwrap();
-            let events = world.subscribe(up, "__keyevent@0__:expired");
-            world.flush();
-            world.mark_down(down);
-            world.run_rounds(TTL_SECONDS as usize * 5 - 1);
-            assert_eq!(stored(&world, up), KEYS.len());
-            world.run_rounds(2);
-            world
-                .nodes
-                .iter_mut()
-                .for_each(|node| _ = node.take_output());
-            world.flush();
-            assert_eq!(stored(&world, up), 0, "{nodes} nodes, {home_requires:?}");
-            assert_eq!(drain(&events).len(), KEYS.len());
-        }
+    for (nodes, down) in [(2, 1), (3, 0), (3, 1)] {
+        let mut world = world_with_keys(nodes);
+        let (now, up) = (world.now, 1 - down);
+        let flags = NotificationFlags::parse(b"Ex").unwrap();
+        world.nodes[up]
+            .replica
+            .set_notification_flags(flags, now)
+            .unwrap();
+        let events = world.subscribe(up, "__keyevent@0__:expired");
+        world.flush();
+        world.mark_down(down);
+        world.run_rounds(TTL_SECONDS as usize * 5 - 1);
+        assert_eq!(stored(&world, up), KEYS.len());
+        world.run_rounds(2);
+        world
+            .nodes
+            .iter_mut()
+            .for_each(|node| _ = node.take_output());
+        world.flush();
+        assert_eq!(stored(&world, up), 0, "{nodes} nodes");
+        assert_eq!(drain(&events).len(), KEYS.len());
     }
 }
 
 #[test]
 fn the_survivor_of_crashes_removes_keys_unless_the_crashed_nodes_have_files() {
     for has_files in [false, true] {
-        let mut world = world_with_keys(3, HomeRequires::Any);
+        let mut world = world_with_keys(3);
         for other in (1..3).filter(|_| has_files) {
             world.nodes[other].replica.register_persistent(world.now);
         }
@@ -253,7 +240,7 @@ fn the_survivor_of_crashes_removes_keys_unless_the_crashed_nodes_have_files() {
         partition(&mut world, 0);
         for other in 1..3 {
             let origin = world.origin(other);
-            world.nodes[0].handle_member_crashed(origin);
+            world.nodes[0].handle_member_exited(origin);
         }
         world.run_rounds(ROUNDS_PAST_DEADLINE);
         assert_eq!(stored(&world, 0), if has_files { KEYS.len() } else { 0 });
@@ -262,7 +249,7 @@ fn the_survivor_of_crashes_removes_keys_unless_the_crashed_nodes_have_files() {
 
 #[test]
 fn nodes_that_a_majority_has_lost_one_by_one_do_not_stop_expiry() {
-    let mut world = world_with_keys(4, HomeRequires::Any);
+    let mut world = world_with_keys(4);
     for lost in 1..4 {
         partition(&mut world, lost);
         world.run_rounds(1);

@@ -128,9 +128,7 @@ impl PersistentCluster {
     pub(super) fn run_rounds(&mut self, rounds: usize) {
         for _ in 0..rounds {
             self.world.run_rounds(1);
-            if self.nodes[0].requires_majority() {
-                self.flush();
-            }
+            self.flush();
         }
     }
 
@@ -203,9 +201,6 @@ impl PersistentCluster {
         let mut stored = StoredLog::default();
         stored.read(&self.files[node].log).unwrap();
         self.nodes[node].open_log(stored);
-        if !self.nodes[node].requires_majority() {
-            self.world.nodes[node].retire_log(self.world.now);
-        }
         self.members[node] = me;
         self.files[node].is_open = true;
     }
@@ -227,9 +222,11 @@ impl PersistentCluster {
         }
     }
 
-    /// With `any`, tells a node that waits for newer files to proceed without them.
+    /// Tells a node that waits for newer files to proceed without them.
     pub(super) fn proceed_without_files(&mut self, node: usize) {
-        if self.waits_for_files(node) && !self.nodes[node].requires_majority() {
+        if self.waits_for_files(node)
+            && self.nodes[node].limits.home_requires == crate::HomeRequires::Any
+        {
             assert!(self.nodes[node].proceed());
         }
     }
@@ -243,11 +240,7 @@ impl PersistentCluster {
         self.restore(node);
         self.join(node);
         self.proceed_without_files(node);
-        self.run_rounds(if self.nodes[node].requires_majority() {
-            12
-        } else {
-            5
-        });
+        self.run_rounds(12);
         assert!(self.nodes[node].ready().is_some());
     }
 

@@ -25,12 +25,6 @@ use crate::protocol::tests::world::{World, member};
 use crate::pubsub::Reader;
 use crate::types::limits::Limits;
 
-const LEASE_TERMS: wire::LeaseTerms = wire::LeaseTerms {
-    number: 1,
-    view: 7,
-    until: Hlc(1),
-};
-
 /// Valid frames of every kind: from joiners, snapshot servers and atomic commands.
 fn valid_frames() -> Vec<Bytes> {
     let mut frames = recorded_frames();
@@ -45,10 +39,7 @@ fn valid_frames() -> Vec<Bytes> {
 
 /// Runs an election, a change of the voters and some calls, with each frame passed through `edit`.
 fn run_raft(mut edit: impl FnMut(Bytes) -> Bytes) -> World {
-    let limits = Limits {
-        home_requires: crate::HomeRequires::Majority,
-        ..Limits::default()
-    };
+    let limits = Limits::default();
     let mut world = World::with_limits(2, &limits);
     world.add(member(2, 1), limits);
     let now = world.now;
@@ -145,6 +136,7 @@ fn rare_frames() -> Vec<Frame> {
             command: command.clone(),
             after: 2,
             dependencies: vector.clone(),
+            observed: vector.clone(),
         },
         Frame::AtomicReplyAfter {
             number: 1,
@@ -157,6 +149,7 @@ fn rare_frames() -> Vec<Frame> {
             command,
             after: 2,
             dependencies: Vec::new(),
+            observed: Vec::new(),
         },
         Frame::AtomicReply {
             number: 1,
@@ -172,24 +165,22 @@ fn rare_frames() -> Vec<Frame> {
             number: 2,
             keys: vec![key.clone()],
             since,
+            after: 2,
+            observed: vector,
         },
         Frame::Offer {
             number: 2,
             key: Some(key),
         },
         Frame::CancelWait { number: 2 },
-        Frame::LeaseRequest(LEASE_TERMS),
-        Frame::LeaseRenewal(LEASE_TERMS),
+        Frame::LeaseRequest,
+        Frame::LeaseRenewal,
         Frame::Probe { verdict: None },
         Frame::OpsUnavailable { origin: Origin(1) },
         Frame::ProbeReply(wire::ProbeReply::default()),
         Frame::Slow(Some(crate::telemetry::health::SlowCause::Network)),
         Frame::Verdict(crate::telemetry::health::SlowCause::Network),
-        Frame::LeaseReply {
-            number: 1,
-            vector: Some(vector),
-            used: Hlc(1),
-        },
+        Frame::LeaseReply,
         Frame::Forget {
             node: member(7, 1).node,
         },
@@ -265,8 +256,8 @@ fn kind(frame: &Frame) -> usize {
         Frame::Wait { .. } => 17,
         Frame::Offer { .. } => 18,
         Frame::CancelWait { .. } => 19,
-        Frame::LeaseRequest(_) => 20,
-        Frame::LeaseReply { .. } => 21,
+        Frame::LeaseRequest => 20,
+        Frame::LeaseReply => 21,
         Frame::LeaseExpired => 22,
         Frame::PopsRequest => 23,
         Frame::PopsReply => 24,
@@ -292,7 +283,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::DiskFull(_) => 44,
         Frame::Received { .. } => 45,
         Frame::ReceiptRequest { .. } => 46,
-        Frame::LeaseRenewal(_) => 47,
+        Frame::LeaseRenewal => 47,
         Frame::Probe { .. } => 48,
         Frame::ProbeReply(_) => 49,
         Frame::Slow(_) => 50,

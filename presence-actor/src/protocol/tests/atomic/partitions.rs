@@ -1,14 +1,14 @@
-//! Leases under diverging views: broken links, paused processes, slow links, partitions and
-//! joiners.
+//! Atomic commands under diverging views: broken links, paused processes, slow links, partitions
+//! and joiners.
 //!
-//! Each test checks either safety or liveness. Safety: a key never has two serving homes, and a new
-//! home knows what its predecessor did. Liveness: some home serves whenever enough nodes can agree.
+//! Each test checks either safety or liveness. Safety: no result goes to two callers, and a new leader
+//! knows what its predecessor did. Liveness: some node serves whenever enough nodes can agree.
 
 use std::collections::VecDeque;
 
 use headcount_cluster::{GoneReason, WallMs};
 
-use super::faults::{InFlightFrame, ROUND_MS, key_where};
+use super::faults::{InFlightFrame, ROUND_MS};
 use super::*;
 use crate::protocol::State;
 use crate::types::limits::TOMBSTONE_RETENTION;
@@ -20,19 +20,13 @@ fn count_finished(calls: &mut [CallHandle]) -> usize {
     calls.iter_mut().filter_map(CallHandle::outcome).count()
 }
 
-/// A node must not leave its view when a link breaks. Otherwise a node that is linked to both sides
-/// would grant leases to two homes.
 #[test]
-fn one_broken_link_does_not_make_two_homes_while_a_third_talks_to_both() {
+fn one_broken_link_delivers_no_element_twice_while_a_third_node_talks_to_both() {
     let mut world = World::new(3);
-    world.push(1, "warm", &["x"]);
-    world.settle();
-    let name =
-        key_where(|key| world.home_among(&[0, 1], key) == 0 && world.home_among(&[1, 2], key) == 2);
-    world.push(1, &name, &["a"]);
+    world.push(1, KEY, &["a"]);
     world.settle();
     world.cut(0, 2); // all stay Up for all; 1 is linked to both
-    let mut calls = [world.call(0, pop(&name)), world.call(2, pop(&name))];
+    let mut calls = [world.call(0, pop(KEY)), world.call(2, pop(KEY))];
     for _ in 0..25 {
         // Rounds first, delivery afterwards: frames take a moment.
         world.advance(ROUND_MS);
@@ -42,14 +36,12 @@ fn one_broken_link_does_not_make_two_homes_while_a_third_talks_to_both() {
     let got = calls
         .each_mut()
         .map(|call| call.outcome() == Some(Ok(value("a"))));
-    assert_ne!(got, [true, true], "delivered twice");
+    assert_eq!(got, [true, false]);
 }
 
-/// Where a majority is required, one broken link must not stop all homes because no two nodes hold
-/// the same view.
 #[test]
 fn one_broken_link_of_three_does_not_stop_the_majority() {
-    let mut world = with_majority(3);
+    let mut world = World::new(3);
     world.settle();
     world.cut(0, 2);
     let requests = (0..3).flat_map(|node| (0..20).map(move |n| (node, format!("c{n}"))));
@@ -64,19 +56,18 @@ fn one_broken_link_of_three_does_not_stop_the_majority() {
     );
 }
 
-/// A home that continues without an unresponsive node must not wait for that node again before each
+/// A leader that continues without an unresponsive node must not wait for that node again before each
 /// command.
 #[test]
-fn a_home_that_continues_without_a_paused_node_serves_all_commands() {
+fn a_leader_that_continues_without_a_paused_node_serves_all_commands() {
     let mut world = World::new(3);
-    let name = world.key_with_home(0);
     world.settle();
     // Node 2 is paused: its links stay up, it sends nothing, and the others consider it Up.
     let mut calls: Vec<CallHandle> = Vec::new();
     for _ in 0..25 {
         world.now = world.now.plus_ms(ROUND_MS);
         world.gossip_undelivered(&[0, 1]);
-        calls.extend([(); 2].map(|()| world.call(1, incr(&name))));
+        calls.extend([(); 2].map(|()| world.call(1, incr(KEY))));
         world.exchange(&[0, 1]);
     }
     let done = count_finished(&mut calls);
@@ -105,11 +96,9 @@ impl SlowLinks {
     }
 }
 
-/// On slow links a grant always arrives after the next lease request, and must still count.
 #[test]
-fn a_lease_is_granted_when_a_round_trip_takes_longer_than_a_gossip_round() {
-    let mut world = with_majority(3);
-    let name = world.key_with_home(0);
+fn commands_are_served_when_a_round_trip_takes_longer_than_a_gossip_round() {
+    let mut world = World::new(3);
     world.settle();
     let (mut links, mut calls) = (SlowLinks::default(), Vec::new());
     for ms in (20..=6_000).step_by(20) {
@@ -120,7 +109,7 @@ fn a_lease_is_granted_when_a_round_trip_takes_longer_than_a_gossip_round() {
         (0..3).for_each(|node| world.settle_calls(node));
         links.deliver_due(&mut world);
         if ms % 500 == 0 && ms < 5_000 {
-            calls.push(world.call(1, incr(&name)));
+            calls.push(world.call(1, incr(KEY)));
         }
     }
     let done = count_finished(&mut calls);
@@ -131,18 +120,16 @@ fn a_lease_is_granted_when_a_round_trip_takes_longer_than_a_gossip_round() {
     );
 }
 
-/// The list's home is paused and marked Down, and the next home pops the first element.
-fn pop_while_home_is_paused(world: &mut World) -> String {
-    let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 1);
-    world.push(0, &name, &["a", "b"]);
+/// The leader is paused and marked Down, and the next one pops the first element.
+fn pop_while_leader_is_paused(world: &mut World) {
+    world.push(0, KEY, &["a", "b"]);
     world.settle();
-    world.run_until_serving(0, &[0, 1, 2]);
     world.run_rounds_on(&[0, 1, 2], 1);
     // The links stay up.
     for node in [1, 2] {
         world.set_status(node, 0, false);
     }
-    let mut taken = world.call(1, pop(&name));
+    let mut taken = world.call(1, pop(KEY));
     for _ in 0..20 {
         world.now = world.now.plus_ms(ROUND_MS);
         for node in [1, 2] {
@@ -151,49 +138,41 @@ fn pop_while_home_is_paused(world: &mut World) -> String {
         world.exchange(&[1, 2]);
     }
     assert_eq!(taken.outcome(), Some(Ok(value("a"))));
-    name
 }
 
-/// A home that was paused must not treat new grants as a renewal of the old ones, and serve stale
-/// data.
+/// A leader that was paused must not serve stale data.
 #[test]
-fn a_home_that_was_paused_catches_up_before_it_serves() {
-    for mut world in [with_majority(3), World::new(3)] {
-        let name = pop_while_home_is_paused(&mut world);
-        // Node 0 resumes, and the others mark it Up.
-        for node in [1, 2] {
-            world.set_status(node, 0, true);
-        }
-        world.gossip_undelivered(&[1, 2]);
-        world.exchange(&[1, 2]);
-        // Its timers fire at once. Lease requests and grants are delivered; operations are delayed.
-        world.gossip_undelivered(&[0]);
-        let mut held = Vec::new();
-        for _ in 0..2 {
-            for node in [1, 2] {
-                world.deliver_all(0, node);
-            }
-            held.extend([1, 2].map(|node| world.deliver_all_but_ops(node, 0)));
-        }
-        let mut again = world.call(0, pop(&name));
-        for sent in held.iter().flatten() {
-            world.deliver_frame(sent);
-        }
-        world.settle_and_prune();
-        assert_eq!(
-            again.outcome(),
-            Some(Ok(value("b"))),
-            "{:?}",
-            world.nodes[0].limits.home_requires
-        );
+fn a_leader_that_was_paused_catches_up_before_it_serves() {
+    let mut world = World::new(3);
+    pop_while_leader_is_paused(&mut world);
+    // Node 0 resumes, and the others mark it Up.
+    for node in [1, 2] {
+        world.set_status(node, 0, true);
     }
+    world.gossip_undelivered(&[1, 2]);
+    world.exchange(&[1, 2]);
+    // Its timers fire at once. Only operations are delayed.
+    world.gossip_undelivered(&[0]);
+    let mut held = Vec::new();
+    for _ in 0..2 {
+        for node in [1, 2] {
+            world.deliver_all(0, node);
+        }
+        held.extend([1, 2].map(|node| world.deliver_all_but_ops(node, 0)));
+    }
+    let mut again = world.call(0, pop(KEY));
+    for sent in held.iter().flatten() {
+        world.deliver_frame(sent);
+    }
+    world.settle_and_prune();
+    assert_eq!(again.outcome(), Some(Ok(value("b"))));
 }
 
 /// Nodes that timed out after the grace period still count. Otherwise each side of a partition
 /// would have a majority.
 #[test]
 fn only_one_side_of_a_long_partition_has_a_majority() {
-    let mut world = with_majority(5);
+    let mut world = World::new(5);
     world.push(0, "q", &["a"]);
     world.settle_and_prune();
     let across: Vec<_> = world
@@ -227,63 +206,46 @@ fn only_one_side_of_a_long_partition_has_a_majority() {
     assert_ne!(got, [true, true], "delivered on both sides");
 }
 
-/// A node that has met no peer yet has no data, and would consider itself the home of every key.
+/// A node that has met no peer yet has no data, and must not elect itself.
 #[test]
 fn a_joiner_does_not_serve_before_it_is_ready() {
-    for home_requires in [HomeRequires::Any, HomeRequires::Majority] {
-        let limits = Limits {
-            home_requires,
-            ..Limits::default()
-        };
-        let mut world = World::with_limits(2, &limits);
-        world.set(0, "lock", "held");
-        world.settle();
-        // Started with seeds, which have not responded yet.
-        let mut joiner = State::clustered(&member(2, 1), limits, world.now, 2);
-        assert!(joiner.ready().is_none());
-        let lock = AtomicCommand::SetNx {
-            key: key("lock"),
-            value: key("mine"),
-            seconds: None,
-        };
-        let started = joiner.call(lock, world.now);
-        assert!(
-            !matches!(
-                &started,
-                Ok(CallStart::Executed(Executed {
-                    reply: AtomicReply::Flag(true),
-                    ..
-                }))
-            ),
-            "it got a lock that is held: {started:?}"
-        );
-    }
+    let mut world = World::new(2);
+    world.set(0, "lock", "held");
+    world.settle();
+    // Started with seeds, which have not responded yet.
+    let mut joiner = State::clustered(&member(2, 1), Limits::default(), world.now, 2);
+    assert!(joiner.ready().is_none());
+    let lock = AtomicCommand::SetNx {
+        key: key("lock"),
+        value: key("mine"),
+        seconds: None,
+    };
+    let Ok(CallStart::Pending { mut outcome, .. }) = joiner.call(lock, world.now) else {
+        panic!("the call does not wait");
+    };
+    joiner.handle_gossip(world.now);
+    joiner.drive_atomic(world.now);
+    assert_eq!(outcome.try_recv(), Ok(None));
 }
 
-/// A home must keep requesting a lease for as long as a command waits.
 #[test]
-fn a_command_that_waited_long_is_executed_once_the_lease_is_granted() {
-    let mut world = with_majority(3);
-    let name = world.key_with_home(0);
-    world.settle();
-    let mut call = world.call(0, incr(&name));
+fn a_command_that_waited_long_is_executed_once_the_followers_resume() {
+    let mut world = World::new(3);
+    let mut call = world.call(0, incr(KEY));
     // The others are paused for three seconds, and stay Up.
     for _ in 0..15 {
         world.now = world.now.plus_ms(ROUND_MS);
         world.gossip_undelivered(&[0]);
     }
+    assert_eq!(call.outcome(), None);
     world.run_rounds_on(&[0, 1, 2], 30);
-    assert_eq!(
-        call.outcome(),
-        Some(Ok(AtomicReply::Number(1))),
-        "six seconds after the others resumed"
-    );
+    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))));
 }
 
 /// A joiner that counted only the nodes that it has met would take a minority for a majority.
 #[test]
 fn a_joiner_counts_those_that_are_down() {
-    let mut world = with_majority(3);
+    let mut world = World::new(3);
     let limits = world.nodes[0].limits.clone();
     for down in [0, 1] {
         world.isolate(down);
@@ -306,7 +268,7 @@ fn a_joiner_counts_those_that_are_down() {
 /// A joiner also counts a node that died just before it could meet it.
 #[test]
 fn a_joiner_counts_those_that_it_never_met() {
-    let mut world = with_majority(3);
+    let mut world = World::new(3);
     let limits = world.nodes[0].limits.clone();
     // Both nodes are paused, and node 2 has not noticed yet when the joiner arrives.
     let joiner = world.add_with_peers(member(3, 1), limits, &[2]);
@@ -329,7 +291,7 @@ fn a_joiner_counts_those_that_it_never_met() {
 /// A node that left before the joiner could meet it is not counted.
 #[test]
 fn a_joiner_does_not_count_those_that_left() {
-    let mut world = with_majority(3);
+    let mut world = World::new(3);
     let limits = world.nodes[0].limits.clone();
     let joiner = world.add_with_peers(member(3, 1), limits, &[2]);
     world.run_rounds_on(&[2, joiner], 1);
@@ -358,7 +320,7 @@ fn a_joiner_does_not_count_those_that_left() {
 #[test]
 fn a_call_that_was_never_executed_fails_when_the_majority_is_lost() {
     for caller in [0, 1] {
-        let mut world = with_majority(3);
+        let mut world = World::new(3);
         // Both others are dead, and no node has detected it yet.
         world.isolate(caller);
         world.settle_calls(caller);
@@ -382,76 +344,40 @@ fn a_call_that_was_never_executed_fails_when_the_majority_is_lost() {
     }
 }
 
-/// A home that has not begun to execute its own call knows that the call had no effect.
+/// A node that has not sent its call to any leader knows that the call had no effect.
 #[test]
-fn a_home_knows_that_it_has_not_executed_its_own_call() {
+fn a_former_leader_knows_that_it_has_not_executed_its_own_call() {
     let mut world = World::new(3);
-    let name = world.key_with_home(0);
-    world.settle();
     world.isolate(0);
-    let call = world.call(0, incr(&name));
+    world.settle_calls(0);
+    let call = world.call(0, incr(KEY));
     assert_eq!(
         world.abandon_call(0, call),
         Error::TryAgain(TryAgain::NoAnswer)
     );
-    world.settle_and_prune();
-    assert_eq!(world.get(0, &name), None);
     (1..3).for_each(|node| world.link(0, node));
+    world.settle_and_prune();
+    assert_eq!(world.get_on_all(KEY), None);
 }
 
 /// An impossible expiry is refused by the node that was called, with its own error, and not by the
-/// home.
+/// leader.
 #[test]
 fn an_invalid_expiry_is_rejected_on_the_calling_node() {
     let mut world = World::new(2);
-    for home in [0, 1] {
-        let name = key(&world.key_with_home(home));
+    for caller in [0, 1] {
         for seconds in [0, -1, i64::MAX] {
             let command = AtomicCommand::SetNx {
-                key: name.clone(),
+                key: key(KEY),
                 value: key("v"),
                 seconds: Some(seconds),
             };
-            let refused = world.call(0, command).outcome();
+            let refused = world.call(caller, command).outcome();
             assert_eq!(
                 refused,
                 Some(Err(Error::InvalidExpiry { command: "set" })),
-                "{seconds} at {home}"
+                "{seconds} at {caller}"
             );
         }
     }
-}
-
-#[test]
-fn a_node_grants_no_lease_for_a_new_view_while_its_earlier_grant_is_valid() {
-    let mut world = World::new(3);
-    let [old, new] = [0, 1].map(|home| world.key_with_home(home));
-    let mut call = world.call(0, incr(&old));
-    world.flush();
-    assert!(call.outcome().is_some());
-    for node in [1, 2] {
-        world.set_status(node, 0, false);
-    }
-    // Only node 2 knows that node 0 may still be serving.
-    let holder = world.origin(0);
-    world.nodes[1].atomic.lease.release_grant(holder);
-    let mut call = world.call(1, incr(&new));
-    world.exchange(&[1, 2]);
-    assert_eq!(call.outcome(), None);
-    world.run_rounds_on(&[1, 2], 10);
-    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))));
-}
-
-#[test]
-fn a_serving_home_requests_no_lease_for_a_call() {
-    let mut world = World::new(3);
-    world.settle();
-    let name = key_where(|key| world.home_among(&[0, 1, 2], key) == 0);
-    world.run_until_serving(0, &[0, 1, 2]);
-    world.advance(150);
-    world.exchange(&[0, 1, 2]);
-    let mut call = world.call(1, pop(&name));
-    world.exchange(&[0, 1]);
-    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Nil)));
-    assert_eq!(world.take_sent(0, 2).len(), 0);
 }
