@@ -64,42 +64,34 @@ use crate::types::values::Values;
 /// | writes, [`publish`](Self::publish) | applied at the first poll and not rolled back: the future only waits for [acknowledgements](Self::acknowledged) |
 /// | [`subscribe`](Self::subscribe), [`psubscribe`](Self::psubscribe) | the subscription ends |
 /// | [`rpop`](Self::rpop), [`lpop`](Self::lpop), [`brpop`](Self::brpop), [`blpop`](Self::blpop) | a popped element is returned to its list |
-/// | other [atomic commands](#commands-at-a-keys-home) | may or may not be executed, as after [`Error::OutcomeUnknown`] |
+/// | other [atomic commands](#atomic-commands) | may or may not be executed, as after [`Error::OutcomeUnknown`] |
 ///
 /// With the Redis backend, a write also may or may not be executed, and an element popped by `rpop`
 /// or `lpop` is lost. `brpop` and `blpop` return theirs to the list.
 ///
-/// # Commands at a key's home
+/// # Atomic commands
 /// Most commands execute on the calling node and are eventually consistent: concurrent writes
 /// merge. *Atomic commands* are those whose result must not be returned twice: pops, `set_nx`,
 /// `getset`, `compare_and_set`, and increments through [`atomic`](Self::atomic). They execute one
-/// at a time on the key's *home node*, one of the nodes that are Up and ready, and return once the
-/// write has been replicated to the calling node. The guarantees are:
+/// at a time on the *leader*, which the voters elect with Raft. They return once a majority of the
+/// voters and the calling node have the write. The guarantees are:
 ///
-/// - While no node joins or leaves, each result is returned once in the whole cluster. The home
-///   node first applies everything that the calling node wrote before the call.
+/// - Each result is returned once in the whole cluster. It can repeat only if all voters that had it
+///   are lost, or after a side without a majority has proceeded.
+/// - A command sees every write that the calling node had made or received before the call.
 /// - A caller that gets a reply sees what the key's previous users had written before they changed
 ///   it: the next holder of a lock reads the previous holder's writes, and the consumer of a job
-///   reads the producer's. This includes their atomic commands on other home nodes.
-/// - If the home node fails, the call is retried on the next home node with the same call ID once
-///   the failure is detected. The new home node first catches up with all remaining nodes. A
-///   command is therefore not executed again, nor an element popped again, if any of them has
-///   received the first result.
-/// - Two nodes are never the home node of a key at the same time as long as some node can reach
-///   both: each node grants a one-second lease to one membership view at a time. This requires
-///   clocks that run at about the same rate, but not synchronized clocks.
-/// - With `home_requires = "any"` (the default), the cluster continues without nodes that have been
-///   unresponsive for two seconds. During a partition each side continues independently, so an
-///   element can be popped once on each side.
-/// - With `"majority"`, the voters elect a leader with Raft, which is the home node of every key and
-///   needs no lease. Atomic commands are then linearizable, and a side without more than half of
-///   the voters returns [`Error::TryAgain`]. The manual's page on majorities lists the exceptions.
+///   reads the producer's.
+/// - If the leader fails, the call is retried on the next one with the same call ID, and is not
+///   executed twice.
+/// - At most one side of a partition has a leader, and the others return [`Error::TryAgain`] at once.
+///   With `home_requires = "any"`, a side that has had no majority for 30 seconds elects its own.
 /// - [`Error::TryAgain`] means that the command had no effect, except that a pop may have removed an
 ///   element. The caller's node returns that to its list, unless it stops first. After
 ///   [`Error::OutcomeUnknown`] the command may have been executed.
 /// - A leaving node waits up to five seconds for the results of its pending calls.
-///   [`Error::Closed`] then means the same as [`Error::TryAgain`], unless the home node of a pop
-///   did not respond in that time.
+///   [`Error::Closed`] then means the same as [`Error::TryAgain`], unless no leader has reported on
+///   a pop in that time.
 /// - Blocked pops of a list are served in the order in which they started, according to each
 ///   calling node's clock.
 ///
@@ -427,14 +419,14 @@ pub trait Presence: Clone + Send + Sync + 'static {
     -> impl Future<Output = Result<usize>> + Send;
 
     /// Removes and returns the last element of a list. This is an
-    /// [atomic command](Self#commands-at-a-keys-home).
+    /// [atomic command](Self#atomic-commands).
     ///
     /// # Errors
     /// [`Error::WrongType`], [`Error::TryAgain`], [`Error::TooMany`] open calls, [`Error::Closed`].
     fn rpop(&self, key: impl Arg) -> impl Future<Output = Result<Option<Bytes>>> + Send;
 
     /// Removes and returns the first element of a list. This is an
-    /// [atomic command](Self#commands-at-a-keys-home).
+    /// [atomic command](Self#atomic-commands).
     ///
     /// # Errors
     /// As [`rpop`](Self::rpop).
@@ -484,7 +476,7 @@ pub trait Presence: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<Bytes>>> + Send;
 
     /// Sets a string unless the key exists, and returns whether it was set. This is an [atomic
-    /// command](Self#commands-at-a-keys-home).
+    /// command](Self#atomic-commands).
     ///
     /// # Errors
     /// [`Error::TooLarge`], [`Error::OutOfMemory`], [`Error::TryAgain`], [`Error::OutcomeUnknown`],
@@ -505,7 +497,7 @@ pub trait Presence: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<bool>> + Send;
 
     /// Sets a string, clears its expiry and returns the previous value. This is an [atomic
-    /// command](Self#commands-at-a-keys-home).
+    /// command](Self#atomic-commands).
     ///
     /// # Errors
     /// As [`set_nx`](Self::set_nx), and [`Error::WrongType`].
@@ -516,7 +508,7 @@ pub trait Presence: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<Bytes>>> + Send;
 
     /// Sets a string if it has the expected value, and returns whether it did. This is an [atomic
-    /// command](Self#commands-at-a-keys-home).
+    /// command](Self#atomic-commands).
     ///
     /// `None` means a missing key, so a `new` of `None` deletes the key:
     /// `compare_and_set(lock, Some(mine), None)` releases a lock if the caller still holds
@@ -545,14 +537,11 @@ pub trait Presence: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<bool>> + Send;
 
     /// Returns a handle whose increments and decrements are
-    /// [atomic commands](Self#commands-at-a-keys-home): each call sees the result of the previous
+    /// [atomic commands](Self#atomic-commands): each call sees the result of the previous
     /// one. They can fail with the errors of [`set_nx`](Self::set_nx). Other commands are not
     /// affected.
     ///
-    /// Results are unique only if every increment of the key uses such a handle. A value may be
-    /// skipped: if a home node becomes unreachable after applying an increment but before
-    /// replicating it, the next home node applies it too, and both increments count once the first
-    /// node is reachable again.
+    /// Results are unique only if every increment of the key uses such a handle.
     #[must_use]
     fn atomic(&self) -> Self;
 

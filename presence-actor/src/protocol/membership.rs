@@ -254,21 +254,6 @@ impl State {
         }
     }
 
-    /// Whether there is a leader, or can be one.
-    pub fn sees_majority(&self) -> bool {
-        !self.lacks_majority()
-    }
-
-    /// Always `false`, because the log decides what is confirmed.
-    pub fn may_be_cut_off(&self) -> bool {
-        false
-    }
-
-    /// Always `false`, because the log decides what is confirmed.
-    pub fn is_outnumbered(&self) -> bool {
-        false
-    }
-
     /// The nodes that are Up or are about to be Up again, this one included.
     pub fn running_nodes(&self) -> BTreeSet<NodeId> {
         self.peers

@@ -4,8 +4,6 @@
 //! never reports that it is ready, so it is neither a voter nor a joining node's source. It
 //! loads whatever its peers have, and then reports any [`Outage`] to its command.
 
-use std::collections::BTreeSet;
-
 use headcount_cluster::NodeId;
 
 use super::State;
@@ -28,17 +26,9 @@ pub enum Outage {
     /// The nodes are waiting for the rest of their cluster.
     #[error("no reachable node is ready")]
     NotReady,
-    /// A majority is required, and there is no leader.
+    /// The other nodes may have continued without these.
     #[error("the reachable nodes have no leader")]
     NoLeader,
-    /// The other nodes may have continued without these.
-    #[error("only {reached} of {known} nodes can be reached")]
-    Minority {
-        /// The nodes that the tool is linked to.
-        reached: usize,
-        /// Those, and the missing ones.
-        known: usize,
-    },
 }
 
 impl State {
@@ -49,7 +39,7 @@ impl State {
     }
 
     /// Why this tool cannot rely on its replica, if it cannot.
-    pub fn outage(&self, access: Access) -> Option<Outage> {
+    pub fn outage(&self) -> Option<Outage> {
         let loaded = || {
             (self.peers.connected_nodes()).filter(|it| it.ready && it.is_merged_into(&self.replica))
         };
@@ -57,29 +47,9 @@ impl State {
             Some(Outage::NoNode)
         } else if loaded().next().is_none() {
             Some(Outage::NotReady)
-        } else if !self.is_standalone() {
+        } else {
             let has_leader = loaded().any(|it| Some(it.member.origin()) == self.leader());
             (!has_leader).then_some(Outage::NoLeader)
-        } else {
-            self.minority(access)
         }
-    }
-
-    /// A reader needs more than half of the nodes. A writer must only not outvote the data files
-    /// of a majority, so that the survivor of two nodes can be repaired.
-    fn minority(&self, access: Access) -> Option<Outage> {
-        let reached = self.peers.connected_nodes().count();
-        // Where there are data files, the other nodes are usually game servers that come and go.
-        let missing = if self.has_persistence() || access == Access::Write {
-            self.missing_nodes()
-        } else {
-            BTreeSet::from_iter(self.peers.absent_nodes())
-        };
-        let known = self.limits.cluster_size.max(reached + missing.len());
-        let is_minority = match access {
-            Access::Read => 2 * reached <= known,
-            Access::Write => reached < missing.len(),
-        };
-        is_minority.then_some(Outage::Minority { reached, known })
     }
 }

@@ -4,7 +4,7 @@
 //! commands check sizes, purge the key if it has expired, check the type, record the entries they
 //! observe, and commit. On error, nothing is written.
 //!
-//! A replica has no access to peers, home nodes or topics. It collects the information that those
+//! A replica has no access to peers, the leader or topics. It collects the information that those
 //! parts need about its writes, and `State` takes this information before it releases the lock. The
 //! replica notifies watchers itself, because they see each operation of a command separately.
 
@@ -104,7 +104,7 @@ pub struct Replica {
     ignores_memory_limit: bool,
     /// Input for writes that add data: a voter whose full volume makes them fail.
     pub(crate) disk_refusal: Option<NodeId>,
-    /// What home nodes have written for this node since its last [`fence`](writes::fence).
+    /// What leaders have written for this node since its last [`fence`](writes::fence).
     pub(crate) unfenced: WireVector,
     /// Output for keyspace notifications: the expired keys that this node has removed.
     pub(crate) removed_expired: Vec<Blob>,

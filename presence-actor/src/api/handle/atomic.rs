@@ -1,4 +1,4 @@
-//! The caller's side of atomic commands: waiting for a key's home node.
+//! The caller's side of atomic commands: waiting for the leader.
 //!
 //! A caller may drop its future at any time, so each wait has a drop guard that ensures no popped
 //! element is lost.
@@ -24,10 +24,10 @@ use crate::simulation;
 use crate::types::error::{Error, Result, TryAgain};
 
 impl ClusterPresence {
-    /// Executes a command on its key's home node.
+    /// Executes a command on the leader.
     #[doc(hidden)] // for the Redis protocol
     pub async fn execute_atomic(&self, command: AtomicCommand) -> Result<AtomicReply> {
-        Ok(self.execute_on_home(command).await?.reply)
+        Ok(self.execute_on_leader(command).await?.reply)
     }
 
     /// Begins a command other than a pop while the caller holds the state lock, so that several
@@ -62,9 +62,9 @@ impl ClusterPresence {
     }
 
     /// Like [`execute_atomic`](Self::execute_atomic), but the result survives the crash of any one
-    /// node. That needs a further wait only if this node was the home node.
+    /// node. That needs a further wait only if the command wrote under this node's origin.
     pub(crate) async fn execute_replicated(&self, command: AtomicCommand) -> Result<AtomicReply> {
-        let Executed { reply, dot } = self.execute_on_home(command).await?;
+        let Executed { reply, dot } = self.execute_on_leader(command).await?;
         let Some(dot) = dot else {
             return Ok(reply);
         };
@@ -83,11 +83,11 @@ impl ClusterPresence {
         Ok(reply)
     }
 
-    pub(super) async fn execute_on_home(&self, command: AtomicCommand) -> Result<Executed> {
+    pub(super) async fn execute_on_leader(&self, command: AtomicCommand) -> Result<Executed> {
         if command.may_add_entries() && !self.scope.owner.is_shared() {
             return Err(Error::AtomicOwned);
         }
-        wait_if_early!(self, execute_on_home(command));
+        wait_if_early!(self, execute_on_leader(command));
         let shared = &*self.scope.shared;
         let pop_source = if let AtomicCommand::Pop { end, key, .. } = &command {
             Some((*end, key.clone()))
@@ -197,21 +197,21 @@ impl ClusterPresence {
         guard
     }
 
-    /// `incrby_expire_nx` on the key's home node.
+    /// `incrby_expire_nx` on the leader.
     pub(super) async fn increment_atomic_expire_nx(
         &self,
         key: Blob,
         by: i64,
         seconds: i64,
     ) -> Result<i64> {
-        // The home node could report this only as text.
+        // The leader could report this only as text.
         positive_deadline("incrby_expire_nx", seconds, self.shared().now())?;
         let edit = Edit::IncrementExpireNx { by, seconds };
         let reply = self.execute_atomic(AtomicCommand::Edit { key, edit }).await;
         reply.map(AtomicReply::into_number)
     }
 
-    /// Increments a counter on the key's home node.
+    /// Increments a counter on the leader.
     pub(super) async fn increment_atomic(
         &self,
         key: &[u8],
@@ -234,9 +234,9 @@ impl ClusterPresence {
 /// An atomic command that has begun.
 #[derive(Debug)]
 pub enum AtomicCall {
-    /// This node is the home node, and has executed it.
+    /// This node is standalone, and has executed it.
     Executed(AtomicReply),
-    /// It waits for its home node.
+    /// It waits for the leader.
     Pending(CallGuard),
 }
 

@@ -1,5 +1,5 @@
 //! The [`Presence`] implementation for handles: routes each command to the replica, pub/sub or the
-//! key's home node.
+//! leader.
 
 use std::time::Duration;
 

@@ -213,6 +213,6 @@ pub(crate) mod waiting {
         rpush(key: Bytes, values: Vec<Bytes>) -> usize;
         lpush(key: Bytes, values: Vec<Bytes>) -> usize;
         track(topic: Bytes, key: Bytes, meta: Bytes) -> Tracked;
-        execute_on_home(command: AtomicCommand) -> Executed;
+        execute_on_leader(command: AtomicCommand) -> Executed;
     }
 }

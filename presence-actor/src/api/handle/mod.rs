@@ -72,7 +72,7 @@ impl Drop for HandleScope {
 pub struct ClusterPresence {
     scope: Arc<HandleScope>,
     ack_policy: AckPolicy,
-    /// Whether increments are atomic commands, executed on the key's home node.
+    /// Whether increments are atomic commands, executed on the leader.
     is_atomic: bool,
     /// False for headcount's own calls.
     waits_for_ready: bool,
@@ -235,7 +235,7 @@ impl ClusterPresence {
         }
     }
 
-    /// Returns a handle with the same owner that waits neither for peers nor for a home node.
+    /// Returns a handle with the same owner that waits neither for peers nor for a leader.
     pub(crate) fn without_waiting(&self) -> Self {
         Self {
             ack_policy: AckPolicy::default(),

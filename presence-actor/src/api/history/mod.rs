@@ -1,6 +1,6 @@
 //! Topic history: topics that keep their last messages, and subscribers that resume from an id.
 //!
-//! Publishing is an atomic command, so the topic's home node orders the messages. Subscribers read
+//! Publishing is an atomic command, so the leader orders the messages. Subscribers read
 //! the local replica, and a watch wakes them. Nothing is delivered through pub/sub, so a broken link
 //! or a slow subscriber loses no message that is still stored.
 
@@ -117,9 +117,8 @@ impl History {
     }
 
     /// Appends a message and returns its id. This is an
-    /// [atomic command](crate::Presence#commands-at-a-keys-home). It returns once a second node has
-    /// the message, unless no other node is reachable. With `home_requires = "majority"`, it returns
-    /// once a majority has it.
+    /// [atomic command](crate::Presence#atomic-commands). It returns once a majority of the voters has
+    /// the message.
     ///
     /// For more copies, create the history from an [acknowledging](crate::Presence::acknowledged)
     /// handle. After [`Error::OutcomeUnknown`] the message may be stored, and after

@@ -9,7 +9,7 @@ use crate::format::element::End;
 use crate::types::error::{Error, TryAgain};
 use crate::types::reply::Type;
 
-/// An atomic command for a key's home node.
+/// An atomic command for the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub enum AtomicCommand {
@@ -72,7 +72,7 @@ impl AtomicCommand {
             }
     }
 
-    /// Whether it may add entries. These are always shared, because the home node writes them.
+    /// Whether it may add entries. These are always shared, because the leader writes them.
     pub(crate) fn may_add_entries(&self) -> bool {
         match self {
             Self::Pop { .. } => false,
@@ -130,7 +130,7 @@ impl AtomicReply {
     }
 }
 
-/// Why a home node did not execute a command.
+/// Why a leader did not execute a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Rejection {
     /// The receiver is not the leader.

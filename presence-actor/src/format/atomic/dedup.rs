@@ -1,9 +1,9 @@
-//! Deduplication records for atomic commands, so that no home node executes a call twice.
+//! Deduplication records for atomic commands, so that no leader executes a call twice.
 //!
 //! Every node records a call's result when it applies the operation that carries it. The record is
 //! kept until the caller acknowledges the result in its own stream of operations, or until the
 //! caller is Gone. Snapshots include the records along with the operations' effects. There is one
-//! record for each operation, even if two home nodes answered the same call.
+//! record for each operation, even if two leaders answered the same call.
 //!
 //! The record of a pop is kept longer, until the caller is known to have applied the pop: a caller
 //! that cancelled must requeue the element, and may learn of the pop only from a snapshot. If the
@@ -89,7 +89,7 @@ impl ReplyCache {
         }
     }
 
-    /// Whether any home node is known to have executed a call.
+    /// Whether any leader is known to have executed a call.
     pub(crate) fn contains(&self, caller: Origin, number: u64) -> bool {
         let has_reply = |replies: &CallerReplies| {
             replies

@@ -1,8 +1,8 @@
 //! Read-modify-write commands that the Redis protocol server, topic histories and rate limiters send to
-//! a key's home node.
+//! the leader.
 //!
 //! Each command produces operations and an [`AtomicReply`](super::AtomicReply) that all releases
-//! understand, so only the home node needs to support the command. Variants are numbered on the
+//! understand, so only the leader needs to support the command. Variants are numbered on the
 //! wire in declaration order: append only, and never reorder.
 
 #![allow(missing_docs)] // the names of fields and variants say it
@@ -35,7 +35,7 @@ pub enum Edit {
         value: Option<Blob>,
         condition: WriteCondition,
     },
-    /// Removes and returns a random member, which the home node chooses with this seed.
+    /// Removes and returns a random member, which the leader chooses with this seed.
     PopMember { seed: u64 },
     /// Appends a message to a topic's history and trims it. Returns the message's id.
     AppendMessage {

@@ -1,7 +1,7 @@
 //! Recent pops.
 //!
-//! A home node pops an element once, but a second home node that was unaware of the first may have
-//! popped it for another caller.
+//! A leader pops an element once, but the leader of another generation may have popped it for another
+//! caller.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -18,7 +18,7 @@ use crate::types::limits::{MAX_POPPED_ELEMENTS, MAX_POPS_PER_ELEMENT};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PopRecord {
     pub(crate) dot: Dot,
-    /// The caller, and the number of its call. `None` for `LTRIM`, `LREM` and a home node's own pop.
+    /// The caller, and the number of its call. `None` for `LTRIM`, `LREM` and a Redis client's pop in primary mode.
     pub(crate) call: Option<(Origin, u64)>,
 }
 

@@ -1,4 +1,4 @@
-//! The arguments of `XADD`, as they are sent to a stream's home node.
+//! The arguments of `XADD`, as they are sent to the leader.
 //!
 //! Variants are numbered on the wire in declaration order: append only, and never reorder.
 
@@ -23,7 +23,7 @@ pub struct NewEntry {
 /// How the id of a new entry is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NewEntryId {
-    /// `*`: from the home node's clock.
+    /// `*`: from the leader's clock.
     Generated,
     /// `ms-*`: the next sequence number of a millisecond.
     NextIn {

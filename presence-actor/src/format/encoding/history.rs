@@ -1,8 +1,8 @@
 //! The stored form of a topic's history, format version 1.
 //!
 //! A history is a list with one element for each message. An element's position is the message's
-//! id, so the list is ordered by id on every node, and merging keeps the messages of all home
-//! nodes. Only ordinary list operations are replicated and persisted.
+//! id, so the list is ordered by id on every node, and merging keeps the messages of all
+//! leaders. Only ordinary list operations are replicated and persisted.
 //!
 //! An element is a header of three big-endian `u64`, followed by the payload: the id, the id of the
 //! preceding message or zero, and the expiry time in Unix milliseconds.
@@ -19,7 +19,7 @@ const HEADER_BYTES: usize = 24;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StoredMessage<'a> {
     pub(crate) id: MessageId,
-    /// The home node's last message when it wrote this one. Readers detect gaps with it.
+    /// The leader's last message when it wrote this one. Readers detect gaps with it.
     pub(crate) previous: MessageId,
     pub(crate) lifetime: Lifetime,
     pub(crate) payload: &'a [u8],

@@ -2,7 +2,7 @@
 //!
 //! Each condition is reported only when it changes, so the log shows when it began and ended. This
 //! module enforces nothing: commands are rejected where they are validated, and
-//! [`atomic`](crate::protocol::atomic) decides when a home node may serve.
+//! [`consensus`](crate::protocol::consensus) decides which node may serve.
 
 use std::collections::BTreeMap;
 

@@ -10,7 +10,7 @@
 //! cluster and the others catch up with it. A node without seeds does so whatever its name. That node waits before it starts the cluster: the
 //! starting nodes may be replacing dead seeds of a running cluster, whose surviving nodes need time
 //! to find them. Starting too early loses no data, because replicas merge whenever they meet.
-//! However, readiness is then reported too soon, and a key has two home nodes until the merge.
+//! However, readiness is then reported too soon, and there are two leaders until the merge.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -2,9 +2,9 @@
 //! this node have made.
 //!
 //! Peers acknowledge this node's own operations immediately, but those of third nodes only with
-//! their next version vector. A caller's atomic commands are written by their home nodes, which may
+//! their next version vector. A caller's atomic commands are written by their leaders, which may
 //! be such third nodes. So this node first writes a *fence*: an operation that peers apply only
-//! after the operations that live home nodes wrote for this node's callers. An acknowledgement of
+//! after the operations that leaders wrote for this node's callers. An acknowledgement of
 //! the fence then covers those too.
 
 use crate::format::atomic::Dot;
@@ -21,7 +21,7 @@ impl State {
     pub fn mark_writes(&mut self) -> WriteMark {
         self.fence_results();
         self.request_acks();
-        // Besides this node's origin, this leaves its former origins and departed home nodes, which
+        // Besides this node's origin, this leaves its former origins and departed leaders, which
         // no fence covers.
         let dots = self.wire_vector().into_iter().filter(|(origin, _)| {
             self.node_behind(*origin) == *origin && !self.peers.contains_key(origin)
@@ -29,7 +29,7 @@ impl State {
         WriteMark(dots.map(|(origin, seq)| Dot { origin, seq }).collect())
     }
 
-    /// Makes this node's last operation cover what home nodes have written for its callers.
+    /// Makes this node's last operation cover what leaders have written for its callers.
     pub(super) fn fence_results(&mut self) {
         // Inside a transaction, a needless fence would write its first marker.
         if !self.closed && !self.unfenced.is_empty() {

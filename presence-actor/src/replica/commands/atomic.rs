@@ -1,4 +1,4 @@
-//! Execution of atomic commands on a key's home node: pops, `SET NX`, `GETSET`, compare-and-set and
+//! Execution of atomic commands on the leader: pops, `SET NX`, `GETSET`, compare-and-set and
 //! increments.
 //!
 //! The operation that a command writes carries its reply.

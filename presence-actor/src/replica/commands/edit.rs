@@ -1,4 +1,4 @@
-//! Execution of [`Edit`]s on a key's home node. The operation that an edit writes carries its
+//! Execution of [`Edit`]s on the leader. The operation that an edit writes carries its
 //! reply.
 
 use headcount_cluster::WallMs;

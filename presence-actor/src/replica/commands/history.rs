@@ -1,4 +1,4 @@
-//! Topic history: appends and trims on the home node, and reads on any node.
+//! Topic history: appends and trims on the leader, and reads on any node.
 //!
 //! Invariant: an id is greater than the last stored id, and not less than the current time. A
 //! history's key outlives its newest message by [`HISTORY_LINGER`], so ids also grow after the key

@@ -1,6 +1,6 @@
 //! List commands: `RPUSH`, `LPUSH`, `RPOP`, `LPOP`, `LLEN`, `LRANGE`.
 //!
-//! A pop here acts immediately on the local replica. The key's home node ensures that no other node
+//! A pop here acts immediately on the local replica. The leader ensures that no other node
 //! pops the same element: see [`crate::protocol::atomic`].
 
 use bytes::Bytes;
@@ -117,7 +117,7 @@ impl Replica {
     }
 
     /// Removes stored elements with the same operations as [`Self::remove_element`], at a fraction
-    /// of its cost: the list is modified once, and neither watchers nor home nodes are notified of
+    /// of its cost: the list is modified once, and neither watchers nor atomic commands are notified of
     /// individual elements.
     pub(crate) fn remove_elements_in_bulk(
         &mut self,

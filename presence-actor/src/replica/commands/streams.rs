@@ -1,4 +1,4 @@
-//! Redis streams: appends on the home node, and reads and removals on any node.
+//! Redis streams: appends on the leader, and reads and removals on any node.
 //!
 //! Invariants: an id is greater than all that the stream has had, and no node applies an entry
 //! before its predecessor. Removing the last entry first writes a marker, which keeps its id

@@ -20,7 +20,7 @@ use crate::replica::store::authors::OriginStatus;
 use crate::replica::store::key_state::KeyState;
 use crate::replica::writes::observe::Observed;
 
-/// How far this node's timestamps can be ahead of its clock, as after the failover of a home node. An
+/// How far this node's timestamps can be ahead of its clock, as after a write of a peer. An
 /// entry that is later than a deadline by more was written without knowing of it, to a new key.
 const MAX_STAMP_LEAD_MS: u64 = 2_000;
 

@@ -15,7 +15,7 @@ use crate::types::reply::Type;
 pub struct KeyInfo {
     /// The key's type.
     pub key_type: Type,
-    /// The key's home node, or `None` on a standalone node.
+    /// The leader, which executes the key's atomic commands. `None` if there is none.
     pub home: Option<NodeId>,
     /// The time until it expires.
     pub expires_in: Option<Duration>,

@@ -1,7 +1,7 @@
 //! Fences: operations that change nothing, and that every node applies only after the operations
 //! that they name.
 //!
-//! The operations that a home node writes for a caller are replicated in the home node's stream,
+//! The operations that a leader writes for a caller are replicated in the stream of its term,
 //! not the caller's. So the caller's later writes and messages could reach a third node before
 //! those operations do. The caller therefore records the operations, and writes a fence that names
 //! them before its next write or message. A node that only sends atomic commands writes one fence
@@ -16,7 +16,7 @@ use crate::replica::Replica;
 use crate::replica::store::authors::OriginStatus;
 
 impl Replica {
-    /// Records an operation that a home node wrote for this node. Everything this node does later
+    /// Records an operation that a leader wrote for this node. Everything this node does later
     /// is ordered after it.
     pub(crate) fn depend_on(&mut self, dot: Dot) {
         if dot.origin != self.writer() {
@@ -24,7 +24,7 @@ impl Replica {
         }
     }
 
-    /// Orders the rest of this node's stream after what home nodes have written for it. Every
+    /// Orders the rest of this node's stream after what leaders have written for it. Every
     /// write calls this before it takes a sequence number.
     #[inline]
     pub(crate) fn fence(&mut self) {

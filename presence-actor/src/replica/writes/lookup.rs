@@ -128,7 +128,7 @@ impl Replica {
         }
     }
 
-    /// Corrects a home node's error for a stream, which the wire format reports as a list.
+    /// Corrects a leader's error for a stream, which the wire format reports as a list.
     pub(crate) fn name_stream_in(&self, error: Error) -> Error {
         if let Error::WrongType { key, found, needed } = &error
             && let Some(key_state) = self.keyspace.keys.get(key)

@@ -148,7 +148,7 @@ pub(crate) async fn with_node<T>(
 /// Waits for the data, and for up to the join timeout for the end of an outage, such as an election.
 async fn load(node: &Node, config: &Config, access: Access) -> Result<Option<Outage>, CliError> {
     let presence = node.presence();
-    let outage = || presence.shared().read(|state, _| state.outage(access));
+    let outage = || presence.shared().read(|state, _| state.outage());
     let is_loading = || presence.shared().read(|state, _| state.is_loading());
     node.ready().await.map_err(failure)?;
     let deadline = Instant::now() + config.join_timeout;
