@@ -72,6 +72,8 @@ struct PendingCall {
     /// The reply of a former leader, at which the call wrote nothing. It counts if the call cannot
     /// be repeated, because a later one has written.
     former_reply: Option<Result<AtomicReply, Rejection>>,
+    /// Why this node, as the leader, has refused it. A [`Rejection`] carries some errors only as text.
+    own_error: Option<Box<Error>>,
     /// Whether the caller has stopped waiting.
     is_cancelled: bool,
     reply_to: ReplyTo,
@@ -147,6 +149,12 @@ impl PendingCalls {
         self.open.get(&number).is_some_and(|call| {
             call.sent_to == Some(leader) && !call.is_cancelled && call.held_reply.is_none()
         })
+    }
+
+    pub(super) fn keep_own_error(&mut self, number: u64, error: &Error) {
+        if let Some(call) = self.open.get_mut(&number) {
+            call.own_error = Some(Box::new(error.clone()));
+        }
     }
 
     pub(super) fn hold_reply(
@@ -273,6 +281,7 @@ impl State {
             needs,
             held_reply: None,
             former_reply: None,
+            own_error: None,
             is_cancelled: false,
             reply_to,
         };
@@ -410,12 +419,14 @@ impl State {
         let is_refused_outright = is_overtaken && call.tried_leaders.len() == 1
             || !call.is_resent && outcome == Err(Rejection::TryAgain(TryAgain::Overloaded));
         let may_have_executed = call.may_have_executed() && !is_refused_outright;
-        let key = call.command.key().clone();
+        let (key, own_error) = (call.command.key().clone(), call.own_error.take());
+        let own_error = own_error.filter(|_| from == self.origin());
         let outcome =
             outcome.map_err(
                 |rejection| match rejection.into_error(&key, &self.name_of(from)) {
                     // A previous leader may have executed it.
                     Error::TryAgain(_) if may_have_executed => Error::OutcomeUnknown,
+                    error @ Error::RefusedByHome { .. } => own_error.map_or(error, |own| *own),
                     error => self.name_stream_in(error),
                 },
             );

@@ -149,7 +149,12 @@ impl State {
             self.claim_after_round(caller, wait, popped, now);
         }
         match executed {
-            Err(error) => self.reply_after_round(caller, number, Err(error.into())),
+            Err(error) => {
+                if caller == self.origin() {
+                    self.atomic.calls.keep_own_error(number, &error);
+                }
+                self.reply_after_round(caller, number, Err(error.into()));
+            }
             Ok(Executed { reply, dot: None }) => self.reply_after_round(caller, number, Ok(reply)),
             Ok(executed) if is_mine => self.end_call(number, Ok(executed), RequeueAt::End),
             Ok(_) => {}

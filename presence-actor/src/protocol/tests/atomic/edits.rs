@@ -148,3 +148,31 @@ fn a_message_waits_at_its_subscriber_for_what_a_leader_wrote_for_its_publisher()
     world.settle_and_prune();
     world.assert_converged();
 }
+
+#[test]
+fn the_leaders_own_caller_learns_which_limit_an_edit_exceeds() {
+    let mut world = World::new(1);
+    let offset = Some(Limits::default().max_value_bytes as u64);
+    let edit = Edit::Splice {
+        offset,
+        bytes: key("x"),
+    };
+    let mut call = world.call(
+        0,
+        AtomicCommand::Edit {
+            key: key(KEY),
+            edit,
+        },
+    );
+    let error = call.outcome().unwrap().unwrap_err();
+    assert!(
+        matches!(
+            error,
+            Error::TooLarge {
+                name: "max_value_bytes",
+                ..
+            }
+        ),
+        "{error}"
+    );
+}
