@@ -254,7 +254,7 @@ impl Shared {
         unlock: impl FnOnce(RwLockWriteGuard<'_, State>),
     ) -> R {
         let mut state = self.lock();
-        // A time from before the wait for the lock could precede the latest lease, and so end it.
+        // A time from before the wait for the lock could precede that of the last write.
         let now = self.clock.now();
         if !self.with_actor && state.needs_time() {
             state.handle_time(now);

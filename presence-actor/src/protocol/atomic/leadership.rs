@@ -29,12 +29,6 @@ pub(crate) struct Leader {
 }
 
 impl State {
-    /// Whether a Raft leader executes the atomic commands.
-    #[inline]
-    pub fn requires_majority(&self) -> bool {
-        self.node.is_some()
-    }
-
     /// Whether this node belongs to no cluster, and so executes atomic commands without Raft.
     #[inline]
     pub fn is_standalone(&self) -> bool {

@@ -17,7 +17,6 @@ use std::cmp::Reverse;
 
 use headcount_cluster::{Origin, WallMs};
 
-use super::Consensus;
 use super::election::Participant;
 use super::raft::Raft;
 use super::succession::{Succession, may_proceed};
@@ -208,23 +207,6 @@ impl State {
             index: FIRST_POSITION.index,
             configuration: snapshot.configuration,
         };
-    }
-
-    /// Ends Raft on a node that starts with `any` and has [opened](Self::open_log) a log. The log
-    /// would lack the results of this period, so a later start with `majority` must not resume from
-    /// it. Returns whether the file has to be written.
-    pub fn retire_log(&mut self, now: WallMs) -> bool {
-        let had_log = self.consensus.known.exists();
-        // Any of its entries may have been committed.
-        self.apply_log(u64::MAX, now);
-        let storage =
-            std::mem::replace(&mut self.consensus, Consensus::new(self.replica.origin())).storage;
-        if had_log {
-            self.consensus.storage = storage;
-            let vector = self.wire_vector();
-            self.consensus.storage.require(&vector);
-        }
-        had_log
     }
 
     /// Completes or aborts a change of the generation, now that there is a leader.

@@ -29,7 +29,7 @@ const CONTACT_TIMEOUT_ROUNDS: u64 = 25;
 
 /// Gossip rounds for which a voter delays readiness until it can vote. Two seconds at the default
 /// interval.
-const VOTE_TIMEOUT_ROUNDS: u64 = 10;
+pub(crate) const VOTE_TIMEOUT_ROUNDS: u64 = 10;
 
 /// How a node became ready.
 #[derive(Debug, Clone, PartialEq, Eq)]

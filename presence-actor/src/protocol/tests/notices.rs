@@ -165,10 +165,9 @@ fn a_joiner_reports_which_nodes_it_waits_for() {
         world.flush();
     }
     let waiting_for = vec![world.members[1].node.clone()];
-    assert_eq!(
-        drain_events(&mut world.nodes[joiner]),
-        [StateEvent::StillJoining { waiting_for }]
-    );
+    let mut events = drain_events(&mut world.nodes[joiner]);
+    events.retain(|event| !matches!(event, StateEvent::Leader { .. }));
+    assert_eq!(events, [StateEvent::StillJoining { waiting_for }]);
 }
 
 /// A node whose only peer is Up by gossip and cannot be linked does not get ready. Its own log must
@@ -200,6 +199,7 @@ fn a_node_without_seeds_is_first_and_one_whose_seeds_are_dead_is_alone() {
         let mut node = State::clustered(&member(7, 1), Limits::default(), world.now, 7);
         node.handle_seeds_tried(0);
         node.handle_alone(tried);
+        node.drive_atomic(world.now);
         node.ready().cloned()
     };
     assert_eq!(ready(vec![]), Some(ReadyBy::First));

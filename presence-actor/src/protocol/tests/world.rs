@@ -15,6 +15,7 @@ use headcount_cluster::{GoneReason, Incarnation, Member, NodeId, Origin, WallMs}
 
 use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind;
+use crate::format::term_origin;
 use crate::protocol::State;
 use crate::pubsub::Reader;
 use crate::pubsub::{Event, Mailbox};
@@ -196,6 +197,14 @@ impl World {
 
     pub(super) fn origin(&self, node: usize) -> Origin {
         self.members[node].origin()
+    }
+
+    /// How many origins a node tracks, other than those of Raft's terms.
+    pub(super) fn node_origins(&self, node: usize) -> usize {
+        let origins = self.nodes[node].origins.iter();
+        origins
+            .filter(|(_, it)| !term_origin::is_term(it.origin))
+            .count()
     }
 
     pub(super) fn advance(&mut self, ms: u64) {

@@ -40,10 +40,11 @@ fn release(lock: &str) -> AtomicCommand {
 }
 
 impl World {
-    /// Executes a command while only the caller, the leader and one follower exchange frames.
+    /// Executes a command while only a bare majority with the caller exchanges frames.
     fn call_via(&mut self, caller: usize, command: AtomicCommand) -> Option<Result<AtomicReply>> {
         let mut call = self.call(caller, command);
-        self.exchange(&[caller, LEADER, FOLLOWER]);
+        let third = if caller == LEADER { FIRST } else { caller };
+        self.exchange(&[third, LEADER, FOLLOWER]);
         call.outcome()
     }
 

@@ -193,7 +193,7 @@ impl World {
     }
 
     /// Exchanges frames among these nodes until none is pending. Other nodes receive nothing.
-    pub(super) fn exchange(&mut self, nodes: &[usize]) {
+    pub(in crate::protocol::tests) fn exchange(&mut self, nodes: &[usize]) {
         let pairs: Vec<_> = self
             .pairs()
             .into_iter()

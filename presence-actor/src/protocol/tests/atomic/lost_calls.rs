@@ -495,10 +495,7 @@ fn a_leader_that_never_received_the_request_is_not_waited_for() {
     let mut call = world.call(1, pop(KEY));
     let lost = world.take_sent(1, 0);
     assert!(lost.iter().any(InFlightFrame::is_request));
-    world.cut(0, 1);
-    for node in [1, 2] {
-        world.set_status(node, 0, false);
-    }
+    world.mark_down(0);
     world.run_rounds_on(&[1, 2], 12);
     assert_eq!(
         call.outcome(),

@@ -161,16 +161,6 @@ impl World {
     }
 }
 
-fn with_majority(nodes: usize) -> World {
-    World::with_limits(
-        nodes,
-        &Limits {
-            home_requires: HomeRequires::Majority,
-            ..Limits::default()
-        },
-    )
-}
-
 #[test]
 fn each_element_is_popped_once_whoever_asks() {
     let mut world = World::new(3);
@@ -434,7 +424,8 @@ fn a_call_lost_with_its_link_is_sent_again() {
 #[test]
 fn an_element_popped_for_an_abandoned_call_is_requeued_at_its_position() {
     let mut world = World::new(2);
-    world.push(1, KEY, &["a", "b"]);
+    world.push(1, KEY, &["a"]);
+    world.push(1, KEY, &["b"]);
     world.flush();
     let CallHandle::Pending { number, outcome } = world.call(1, pop(KEY)) else {
         panic!("expected a remote call")

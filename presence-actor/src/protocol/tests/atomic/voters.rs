@@ -135,7 +135,7 @@ fn the_voters_change_once_all_nodes_have_the_new_setting() {
 
 #[test]
 fn a_forgotten_node_no_longer_counts_towards_the_majority() {
-    let mut world = with_majority(5);
+    let mut world = World::new(5);
     world.settle_and_prune();
     assert_eq!(
         world.nodes[0].forget_node(&member(3, 1).node),

@@ -85,10 +85,8 @@ fn an_orphaned_deadline_is_never_removed_before_its_data() {
     world.link(0, 2);
     world.flush();
     world.gossip(0);
-    assert!(
-        world.nodes[0].stats().keys < keys.len(),
-        "it is the home of some"
-    );
+    world.exchange(&[0, 2]);
+    assert_eq!(world.nodes[0].stats().keys, 0, "the leader removes them");
     world.transmit(0, usize::MAX);
     while world.deliver(0, 1, false) {
         world.nodes[1].work(now);
@@ -138,7 +136,7 @@ fn expired_keys_of_an_absent_node_are_not_rescanned_at_every_tick() {
 /// A node that is not ready leaves an expired key to its home. Once it is ready, it may be that
 /// home itself.
 #[test]
-fn a_home_removes_keys_that_expired_before_it_was_ready() {
+fn keys_that_expired_before_a_joiner_was_ready_are_removed() {
     let mut world = without_logs_in_batches(2, SMALL);
     for key in 0..20 {
         world.nodes[1]

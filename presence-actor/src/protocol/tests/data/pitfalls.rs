@@ -94,7 +94,7 @@ fn a_joiner_is_ready_once_it_has_met_all_known_nodes_or_timed_out() {
     let second_joiner = world.add_with_peers(member(3, 1), Limits::default(), &[0]);
     world.flush();
     assert_eq!(world.nodes[second_joiner].ready(), None);
-    (0..25).for_each(|_| world.gossip(second_joiner));
+    world.run_rounds(25);
     assert!(
         world.nodes[second_joiner].ready().is_some(),
         "an unreachable node does not block it forever"

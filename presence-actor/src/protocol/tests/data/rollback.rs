@@ -212,7 +212,11 @@ proptest! {
         staged in commands(),
     ) {
         let (mut world, mut untouched) = (prepare(&histories), prepare(&histories));
-        let subscribers = [0, 1].map(|node| ["topic", "__keyevent@0__:expired"].map(|topic| world.subscribe(node, topic)));
+        // An event that has a subscriber follows a fence, which is part of the journal.
+        let subscribe = |world: &mut World| {
+            [0, 1].map(|node| ["topic", "__keyevent@0__:expired"].map(|topic| world.subscribe(node, topic)))
+        };
+        let (subscribers, _untouched) = (subscribe(&mut world), subscribe(&mut untouched));
         for world in [&mut world, &mut untouched] {
             world.flush();
             world.nodes[0].take_output();

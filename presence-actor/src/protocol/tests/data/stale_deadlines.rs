@@ -115,7 +115,7 @@ fn a_renewal_that_is_in_flight_at_the_deadline_holds() {
 }
 
 #[test]
-fn a_minority_removes_nothing_and_says_so_even_after_the_others_have_timed_out() {
+fn a_minority_keeps_the_older_keys_and_says_so_even_after_the_others_have_timed_out() {
     let mut world = world_with_keys(3);
     partition(&mut world, 0);
     world.run_rounds(ROUNDS_PAST_DEADLINE + 30);
@@ -127,10 +127,13 @@ fn a_minority_removes_nothing_and_says_so_even_after_the_others_have_timed_out()
     assert_eq!(stored(&world, 0), KEYS.len());
     assert_eq!(world.get(0, "string"), None);
 
-    world.nodes[0].forget_node(&absent[0]).unwrap();
-    world.run_rounds(2);
+    for name in &absent {
+        world.nodes[0].forget_node(name).unwrap();
+    }
+    world.run_rounds(3);
     assert_eq!(stored(&world, 0), 0);
-    assert_eq!(world.nodes[0].poll_event(), Some(StateEvent::ExpiryResumed));
+    let mut events = std::iter::from_fn(|| world.nodes[0].poll_event());
+    assert!(events.any(|event| event == StateEvent::ExpiryResumed));
 }
 
 #[test]
@@ -230,20 +233,19 @@ fn keys_are_removed_in_time_and_reported_once_while_any_one_node_is_down() {
 }
 
 #[test]
-fn the_survivor_of_crashes_removes_keys_unless_the_crashed_nodes_have_files() {
-    for has_files in [false, true] {
+fn the_survivor_removes_keys_if_the_others_have_exited_but_not_if_they_only_refuse_connections() {
+    for has_exited in [true, false] {
         let mut world = world_with_keys(3);
-        for other in (1..3).filter(|_| has_files) {
-            world.nodes[other].replica.register_persistent(world.now);
-        }
-        world.flush();
         partition(&mut world, 0);
         for other in 1..3 {
             let origin = world.origin(other);
-            world.nodes[0].handle_member_exited(origin);
+            world.nodes[0].handle_member_crashed(origin);
+            if has_exited {
+                world.nodes[0].handle_member_exited(origin);
+            }
         }
         world.run_rounds(ROUNDS_PAST_DEADLINE);
-        assert_eq!(stored(&world, 0), if has_files { KEYS.len() } else { 0 });
+        assert_eq!(stored(&world, 0), if has_exited { 0 } else { KEYS.len() });
     }
 }
 

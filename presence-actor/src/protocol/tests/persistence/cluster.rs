@@ -5,6 +5,7 @@ use std::ops::{Deref, DerefMut};
 use bytes::Bytes;
 use headcount_cluster::GoneReason;
 
+use crate::protocol::replication::readiness::VOTE_TIMEOUT_ROUNDS;
 use crate::protocol::tests::world::{World, member};
 use crate::protocol::{Checkpoint, LogWrite, Restore, StartupWait, State, StoredLog};
 use crate::types::batch_sizes::BatchSizes;
@@ -223,10 +224,8 @@ impl PersistentCluster {
     }
 
     /// Tells a node that waits for newer files to proceed without them.
-    pub(super) fn proceed_without_files(&mut self, node: usize) {
-        if self.waits_for_files(node)
-            && self.nodes[node].limits.home_requires == crate::HomeRequires::Any
-        {
+    fn proceed_without_files(&mut self, node: usize) {
+        if self.waits_for_files(node) {
             assert!(self.nodes[node].proceed());
         }
     }
@@ -241,6 +240,9 @@ impl PersistentCluster {
         self.join(node);
         self.proceed_without_files(node);
         self.run_rounds(12);
+        if self.nodes[node].ready().is_none() {
+            self.run_rounds(VOTE_TIMEOUT_ROUNDS as usize);
+        }
         assert!(self.nodes[node].ready().is_some());
     }
 

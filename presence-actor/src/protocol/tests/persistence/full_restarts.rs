@@ -104,7 +104,7 @@ fn forget_and_proceed_end_the_wait_on_any_of_the_waiting_nodes() {
         } else {
             assert!(cluster.nodes[operated].proceed());
         }
-        cluster.run_rounds(5);
+        cluster.run_rounds(30);
         assert!((0..2).all(|node| cluster.nodes[node].ready().is_some()));
         assert_eq!(cluster.get(0, "k").unwrap(), "2");
     }

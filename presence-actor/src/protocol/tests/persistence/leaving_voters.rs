@@ -9,7 +9,6 @@ use super::cluster::PersistentCluster;
 use super::majority::{ORDERS, cluster, next_ticket, start};
 use crate::format::atomic::AtomicReply;
 use crate::protocol::{Remedy, State};
-use crate::types::home_requires::HomeRequires;
 
 /// Steps of a [`Shutdown`] in one gossip round, for each node.
 const STEPS_PER_ROUND: usize = 40;

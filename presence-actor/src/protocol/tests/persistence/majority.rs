@@ -64,7 +64,6 @@ pub(super) fn next_ticket(cluster: &mut PersistentCluster, node: usize) -> Resul
 pub(super) fn start(cluster: &mut PersistentCluster, node: usize) {
     cluster.restore(node);
     cluster.join(node);
-    cluster.proceed_without_files(node);
     cluster.run_rounds(20);
     // A founder that was waiting may first wait for its vote.
     if cluster.nodes[node].ready().is_none() {

@@ -53,7 +53,7 @@ fn removals_by_forgotten_origins_apply_to_an_old_file_in_any_start_order() {
         cluster.redeploy(1);
         cluster.srem(1, "k", "removed");
         cluster.redeploy(1);
-        assert_eq!(cluster.nodes[1].stats().origins, 1);
+        assert_eq!(cluster.node_origins(1), 1);
         cluster.rewrite(1);
         cluster.leave(1);
         for node in order {
@@ -153,10 +153,10 @@ fn an_old_deadline_removes_no_key_that_was_given_a_later_one() {
             );
             cluster.join(0);
         }
-        cluster.settle();
+        cluster.run_rounds(30);
         assert_eq!(cluster.smembers_on_all("k"), ["m"]);
         cluster.advance(100_000);
-        cluster.settle();
+        cluster.run_rounds(30);
         assert_eq!(cluster.entry_count(0, "k"), 0);
     }
 }

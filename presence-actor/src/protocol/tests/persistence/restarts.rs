@@ -178,12 +178,14 @@ fn short_incarnations_of_a_single_node_do_not_accumulate() {
         cluster.leave(0);
         cluster.restore(0);
         cluster.join(0);
+        cluster.flush();
     }
+    // The origins are those of the node and of its term.
     assert_eq!(
         (
             cluster.entry_count(0, "k"),
             cluster.nodes[0].stats().origins
         ),
-        (2, 1)
+        (2, 2)
     );
 }

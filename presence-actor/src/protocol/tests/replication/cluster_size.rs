@@ -1,5 +1,6 @@
 //! Startup of two nodes in a cluster of three, while the third may still be running with the data.
 
+use crate::protocol::replication::readiness::VOTE_TIMEOUT_ROUNDS;
 use crate::protocol::tests::world::{World, member};
 use crate::types::limits::Limits;
 
@@ -28,7 +29,10 @@ fn ready_after(world: &mut World, rounds: usize) -> usize {
 fn readiness_is_delayed_so_that_a_running_node_can_find_the_new_ones() {
     let mut world = two_of_three();
     assert_eq!(
-        [ready_after(&mut world, 10), ready_after(&mut world, 10)],
+        [
+            ready_after(&mut world, 10),
+            ready_after(&mut world, 10 + VOTE_TIMEOUT_ROUNDS as usize)
+        ],
         [0, 2]
     );
 }

@@ -22,10 +22,8 @@ use crate::types::limits::{Limits, MAX_FORGOTTEN_ORIGINS, TOMBSTONE_RETENTION};
 const FORGET_ROUNDS: usize = 90;
 
 fn origin_counts(world: &World) -> Vec<usize> {
-    world
-        .nodes
-        .iter()
-        .map(|node| node.stats().origins)
+    (0..world.nodes.len())
+        .map(|node| world.node_origins(node))
         .collect()
 }
 

@@ -40,6 +40,7 @@ fn a_joiner_with_a_known_peer_starts_alone_only_once_that_peer_is_down() {
     state.handle_member_down(&other, world.now);
     world.now = world.now.plus_ms(ROUND_MS);
     state.handle_gossip(world.now);
+    state.drive_atomic(world.now);
     assert_eq!(state.ready(), Some(&ReadyBy::Alone { tried }));
 }
 
@@ -51,6 +52,7 @@ fn a_node_starts_no_cluster_while_a_stranger_contacts_it() {
     let mut run_round = |state: &mut State| {
         now = now.plus_ms(ROUND_MS);
         state.handle_gossip(now);
+        state.drive_atomic(now);
     };
     state.handle_seeds_tried(0);
     state.handle_stranger_ignored();

@@ -100,6 +100,7 @@ fn a_tool_can_use_the_survivor_of_two_nodes_once_it_leads() {
     world.run_rounds(10);
     assert_eq!(world.nodes[tool].outage(), Some(Outage::NoLeader));
     let lost = world.members[0].node.clone();
+    world.mark_gone_at(tool, 0);
     world.nodes[1].forget_node(&lost).unwrap();
     world.run_rounds(10);
     assert_eq!(world.nodes[tool].outage(), None);

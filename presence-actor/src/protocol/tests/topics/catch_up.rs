@@ -130,8 +130,13 @@ fn a_crash_is_reported_again_when_its_last_writes_arrive_from_a_third_node() {
 
 #[test]
 fn a_subscription_from_before_readiness_gets_a_gap_for_the_writes_that_follow_it() {
-    let mut world = World::new(1);
-    world.add_with_peers(member(1, 1), Limits::default(), &[]);
+    // A joiner that is to vote needs the leader's writes before it is ready.
+    let limits = Limits {
+        voters: [member(0, 1).node].into(),
+        ..Limits::default()
+    };
+    let mut world = World::with_limits(1, &limits);
+    world.add_with_peers(member(1, 1), limits, &[]);
     let mailbox = world.subscribe(1, "t");
     end_wait(&mut world, "t");
     world.introduce(0, 1);
