@@ -13,6 +13,7 @@ use crate::collections::borrowed_bytes::Raw;
 use crate::format::atomic::{AtomicCommand, AtomicReply, Dot};
 use crate::format::dot::Owner;
 use crate::format::element::{ElementKey, End};
+use crate::format::seats::SeatMessage;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::format::wire;
 use crate::format::wire::{
@@ -195,6 +196,7 @@ fn rare_frames() -> Vec<Frame> {
         Frame::Applied { seq: 2 },
         Frame::AckRequest { seq: 2 },
         Frame::LeaveAck,
+        Frame::Seats(Box::new(SeatMessage::ReturnQuery { number: 1 })),
         Frame::DiskFull(true),
         Frame::Files(Box::new(file_report())),
         Frame::Received { count: 3 },
@@ -294,6 +296,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::Position { .. } => 55,
         Frame::Verdict(_) => 56,
         Frame::Files(_) => 57,
+        Frame::Seats(_) => 58,
     }
 }
 
@@ -305,7 +308,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=57).collect());
+    assert_eq!(kinds, (0..=58).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.
