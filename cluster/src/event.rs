@@ -56,7 +56,7 @@ pub enum ClusterEvent {
         is_graceful: bool,
     },
     /// The complete set of live nodes that some nodes cannot reach. Every node excludes them when
-    /// choosing a key's home node. The set may include this node.
+    /// assigning work. The set may include this node.
     Excluded(BTreeSet<Origin>),
     /// A peer sent a frame.
     Frame {
@@ -109,9 +109,6 @@ pub enum ClusterEvent {
     /// This node has compared its clock with its peers' clocks, and has corrected it. Reported
     /// once.
     ClockCompared,
-    /// The wall clock has advanced further than the monotonic clock: it was set, or the machine was
-    /// suspended. Cluster time does not follow the jump.
-    ClockJumped,
     /// This node cannot continue, because its cluster runs an incompatible release.
     /// [`Cluster::incompatible_node`](crate::Cluster::incompatible_node) has the details.
     Incompatible,

@@ -24,9 +24,6 @@ use crate::primitives::timing::DISCOVERY_ROUNDS;
 /// The largest difference between the median and the corrected clock that is ignored.
 const TOLERANCE_MS: u64 = 50;
 
-/// The longest suspension of the machine that the safety margin of a home node's lease covers.
-const MAX_HARMLESS_JUMP_MS: i64 = 500;
-
 /// A clock further from the median than this causes a warning.
 const MAX_SKEW_MS: u64 = 1_000;
 
@@ -161,8 +158,10 @@ impl Core {
         let step_ms = wall.0.wrapping_sub(expected.0) as i64;
         let is_stepped = step_ms.unsigned_abs() > TOLERANCE_MS;
         if is_stepped {
-            if step_ms > MAX_HARMLESS_JUMP_MS {
-                self.emit(ClusterEvent::ClockJumped);
+            // The monotonic clock stops while the machine is suspended.
+            if let Ok(ahead_ms) = u64::try_from(step_ms) {
+                self.membership
+                    .record_pause(self.now, Duration::from_millis(ahead_ms));
             }
             self.clock_sync.correction.by_ms =
                 self.clock_sync.correction.by_ms.saturating_sub(step_ms);

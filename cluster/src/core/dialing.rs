@@ -575,10 +575,13 @@ mod tests {
         let (mut core, _) = dialing_a_member();
         let refused = DialResult::Refused(Refusal::Unready);
         core.handle_dial_result(Duration::ZERO, core.last_dial, refused);
-        assert!(core.dials.is_empty());
+        let is_dialing = |core: &Core| {
+            let mut dials = core.dials.values();
+            dials.any(|dial| matches!(dial.purpose, DialPurpose::Link(_)))
+        };
+        assert!(!is_dialing(&core));
         core.handle_time(Duration::from_secs(1));
-        let mut dials = core.dials.values();
-        assert!(dials.any(|dial| matches!(dial.purpose, DialPurpose::Link(_))));
+        assert!(is_dialing(&core));
     }
 
     #[test]

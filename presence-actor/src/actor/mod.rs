@@ -402,7 +402,6 @@ impl PresenceActor {
             | ClusterEvent::MemberExited(_)
             | ClusterEvent::MemberFenced(..)
             | ClusterEvent::ClockCompared
-            | ClusterEvent::ClockJumped
             | ClusterEvent::StrangerIgnored
             | ClusterEvent::Refused
             | ClusterEvent::Founding(_)

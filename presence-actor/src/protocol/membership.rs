@@ -63,7 +63,6 @@ impl State {
             ClusterEvent::Identified(identity) => self.handle_identified(identity, now),
             ClusterEvent::Frame { .. }
             | ClusterEvent::LinkWritable { .. }
-            | ClusterEvent::ClockJumped
             | ClusterEvent::Incompatible
             | ClusterEvent::Superseded { .. } => {}
         }

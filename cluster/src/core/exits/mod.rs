@@ -31,7 +31,7 @@ use crate::link::Link;
 use crate::link::handshake::Refusal;
 use crate::link::idle::{Direction, Greeting, IdleEnd};
 use crate::primitives::id::{Incarnation, Origin};
-use crate::primitives::member::{GoneReason, Member};
+use crate::primitives::member::{GoneReason, Member, MemberState};
 use crate::primitives::timing::MAX_PROBE_DELAY;
 
 /// How long after the loss of a link a FIN still counts.
@@ -95,7 +95,7 @@ struct ExitCheck {
 }
 
 impl Exits {
-    /// Whether it is still open if this incarnation has exited.
+    /// Whether this incarnation is being probed, because it seems to have exited.
     pub(super) fn is_checking(&self, origin: Origin) -> bool {
         self.checks.contains_key(&origin)
     }
@@ -127,8 +127,11 @@ impl Core {
         let due = dials.filter(|(_, dial)| !dial.is_open && self.now >= dial.next_at);
         let due: Vec<Origin> = due.map(|(origin, _)| *origin).collect();
         for origin in due {
-            let linked = self.links().map(Link::peer);
-            let peer = linked.into_iter().find(|it| it.origin() == origin).cloned();
+            let peer = self
+                .links()
+                .map(Link::peer)
+                .find(|it| it.origin() == origin)
+                .cloned();
             match peer.filter(|_| self.phase == Phase::Running) {
                 Some(peer) => self.dial_idle_connection(&peer),
                 None => drop(self.exits.dials.remove(&origin)),
@@ -267,7 +270,8 @@ impl Core {
     /// Records whether a link that is about to be dropped has worked until now.
     pub(super) fn record_lost_link(&mut self, link: &Link) {
         let has_worked = self.is_up(&link.peer().node)
-            && self.now < link.last_received() + self.config.detection_time();
+            && self.now < link.last_received() + self.config.detection_time()
+            && !self.was_paused_within(QUEUED_FIN_WINDOW);
         if let Some(watched) = self.exits.peers.get_mut(&link.peer().origin()) {
             watched.link_worked_until = has_worked.then_some(self.now);
         }
@@ -299,7 +303,7 @@ impl Core {
             && (self.exits.checks.get(&origin))
                 .is_some_and(|check| self.has_link_with(member) || self.is_timely(origin, check))
         {
-            // The process has no more need to answer probes, because its successor has.
+            // The FIN is confirmed by the successor, and the layer above is about to drop the member.
             self.report_exit(origin);
         } else if let Some(watched) = self.exits.peers.get_mut(&origin)
             && !watched.is_local
@@ -399,6 +403,10 @@ impl Core {
 
     fn report_exit(&mut self, origin: Origin) {
         if let Some(member) = self.unwatch(origin) {
+            if self.membership.state(&member) != Some(MemberState::Up) {
+                info!(node = %self.me.node, peer = %member.node, "{} (incarnation {}) was lost earlier. Its \
+                    process has exited", member.node, member.incarnation);
+            }
             self.crash_detection.cancel(origin);
             self.emit(ClusterEvent::MemberExited(origin));
             self.membership.handle_exit(self.now, &member);

@@ -12,6 +12,8 @@ use crate::primitives::probe::Probe;
 const STEP: Duration = Duration::from_millis(10);
 const SECOND: Duration = Duration::from_secs(1);
 
+type Change = fn(&mut Greeting);
+
 const REMOTE: [u8; 4] = [10, 0, 0, 2];
 const LOCAL: [u8; 4] = [127, 0, 0, 1];
 
@@ -41,7 +43,7 @@ impl Harness {
     }
 
     /// `change` is applied to the peer's greeting.
-    fn with(ip: [u8; 4], change: fn(&mut Greeting)) -> Self {
+    fn with(ip: [u8; 4], change: Change) -> Self {
         let config = ClusterConfig::new(NodeId::new("me").unwrap(), (ip, 1).into());
         let mut core = Core::new(Rc::new(config), Duration::ZERO, WallMs(1), 1);
         core.start();
@@ -69,7 +71,7 @@ impl Harness {
         harness
     }
 
-    fn greet(&mut self, peer: &Member, change: fn(&mut Greeting)) -> u64 {
+    fn greet(&mut self, peer: &Member, change: Change) -> u64 {
         let core = &mut self.core;
         let ours = core.greeting(Some(core.me.addr), peer.addr);
         let mut theirs = Greeting {
@@ -202,7 +204,7 @@ fn only_an_unannounced_fin_is_evidence_although_the_port_refuses_connections() {
 
 #[test]
 fn a_fin_is_no_evidence_unless_both_ends_see_the_same_addresses() {
-    let changes: [fn(&mut Greeting); 4] = [
+    let changes: [Change; 4] = [
         |it| it.local = None,
         |it| it.local = Some(([10, 0, 0, 9], 2).into()),
         |it| it.remote.set_port(9),
@@ -299,6 +301,17 @@ fn a_fin_that_was_queued_during_a_long_pause_is_no_evidence() {
     }
 }
 
+/// To a process, a suspension looks like a wall clock that jumps while the monotonic one does not.
+#[test]
+fn a_fin_right_after_a_suspension_of_the_machine_is_no_evidence() {
+    for (jump_ms, counts) in [(2_000, true), (60_000, false)] {
+        let mut harness = Harness::new(REMOTE);
+        harness.kill();
+        harness.core.handle_round(SECOND, WallMs(1_001 + jump_ms));
+        assert_eq!(harness.ever_exits(), counts, "{jump_ms} ms");
+    }
+}
+
 #[test]
 fn a_closed_local_port_counts_only_some_seconds_after_a_long_pause() {
     let mut harness = Harness::new(LOCAL);
@@ -312,8 +325,7 @@ fn a_closed_local_port_counts_only_some_seconds_after_a_long_pause() {
 
 #[test]
 fn a_closed_local_port_is_no_evidence_if_it_was_forwarded_or_the_idle_connection_is_open() {
-    let (own, forwarded): (fn(&mut Greeting), fn(&mut Greeting)) =
-        (|_| (), |it| it.binds_advertised = false);
+    let (own, forwarded): (Change, Change) = (|_| (), |it| it.binds_advertised = false);
     for (change, is_reset, counts) in [
         (own, true, true),
         (own, false, false),
@@ -331,7 +343,7 @@ fn a_closed_local_port_is_no_evidence_if_it_was_forwarded_or_the_idle_connection
 
 #[test]
 fn a_successor_is_evidence_only_as_another_process_that_has_bound_the_same_address() {
-    let cases: [(u16, fn(&mut Greeting), bool); 5] = [
+    let cases: [(u16, Change, bool); 5] = [
         (2, |_| (), true),
         (3, |_| (), false),
         (2, |it| it.first_incarnation = Incarnation(1), false),

@@ -445,17 +445,25 @@ impl Membership {
     /// Returns when this process has last resumed from a pause for which its peers may have marked it
     /// Down.
     pub fn resumed_at(&self, now: Duration) -> Option<Duration> {
-        let is_long = |pause| pause > self.detection_time && !self.members.is_empty();
-        if self.pauses.before(now).is_some_and(is_long) {
-            return Some(now);
+        let is_long = self.pauses.before(now).is_some_and(|it| self.is_long(it));
+        is_long.then_some(now).or(self.pauses.resumed_at)
+    }
+
+    /// Records a pause that has ended at `now`, for [`resumed_at`](Self::resumed_at).
+    pub(super) fn record_pause(&mut self, now: Duration, pause: Duration) {
+        if self.is_long(pause) {
+            self.pauses.resumed_at = Some(now);
         }
-        self.pauses.resumed_at
+    }
+
+    fn is_long(&self, pause: Duration) -> bool {
+        pause > self.detection_time && !self.members.is_empty()
     }
 
     /// Advances time. A pause of this process does not count as silence of its peers (invariant 4).
     fn advance(&mut self, now: Duration) {
-        self.pauses.resumed_at = self.resumed_at(now);
         if let Some(pause) = self.pauses.advance(now) {
+            self.record_pause(now, pause);
             // An input after the pause may already have set these, without advancing the time.
             let latest_contact_until = now + self.detection_time.max(CONTACT_WINDOW);
             for entry in self.members.values_mut() {

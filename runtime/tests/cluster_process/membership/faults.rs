@@ -9,11 +9,11 @@ use rustix::process::Signal;
 use crate::process::{cluster, cluster_with, state_of};
 use crate::wait::blocking_until;
 
-/// The part of the log line for a Down node that only crash detection writes.
-pub(crate) const CRASH_DETECTED: &str = "Its port refuses connections";
+/// The part of the log line for a Down node whose process has certainly ended.
+pub(crate) const EXIT_DETECTED: &str = "Its process has exited";
 
 #[test]
-fn killed_nodes_are_detected_by_their_closed_ports() {
+fn killed_nodes_are_detected_by_their_closed_connections() {
     let [a, b, c, d] = cluster(["a", "b", "c", "d"]);
     for node in [&a, &b] {
         node.logs("linked with c");
@@ -25,8 +25,8 @@ fn killed_nodes_are_detected_by_their_closed_ports() {
     let assert_detected = |at: &crate::process::Node, name: &str| {
         let down = format!("{name} is not responding");
         at.logs(&down);
-        at.logs(CRASH_DETECTED);
-        assert!(at.log_lines(&down)[0].contains(CRASH_DETECTED));
+        at.logs(EXIT_DETECTED);
+        assert!(at.log_lines(&down)[0].contains(EXIT_DETECTED));
     };
     for (at, name) in [(&a, "c"), (&a, "d"), (&b, "c"), (&b, "d")] {
         assert_detected(at, name);

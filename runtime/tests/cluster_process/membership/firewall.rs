@@ -3,12 +3,13 @@
 
 use rustix::process::Signal;
 
-use crate::membership::faults::CRASH_DETECTED;
+use crate::membership::faults::EXIT_DETECTED;
 use crate::namespaces::{KEY, Namespace, ip, machines};
 use crate::process::{Node, Plan, state_of};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const DOWN: &str = "its ephemeral entries are hidden";
+const CRASH_DETECTED: &str = "Its port refuses connections";
 const EXCLUDED: &str = "links with live nodes are broken";
 
 /// Resets pass, because they are the rejections of the other machines.
@@ -92,7 +93,42 @@ impl Network {
             .iter()
             .for_each(|host| host.run("nft flush ruleset"));
         self.wait_until_all_are_online();
+        self.assert_never_logged(EXIT_DETECTED);
     }
+}
+
+#[test]
+#[ignore = "needs network namespaces"]
+fn a_kill_is_an_exit_even_if_the_address_then_refuses_nothing() {
+    let network = Network::start("");
+    network.hosts[2].filter("tcp flags syn drop");
+    network.nodes[2].signal(Signal::KILL);
+    for node in &network.nodes[..2] {
+        node.logs(EXIT_DETECTED);
+    }
+}
+
+#[test]
+#[ignore = "needs network namespaces"]
+fn a_firewall_that_drops_everything_is_no_evidence_of_an_exit() {
+    let mut network = Network::start("");
+    network.reject_between(0, 2, &["drop"]);
+    network.reject_between(1, 2, &["drop"]);
+    network.assert_down_by_silence();
+    network.heal();
+}
+
+#[test]
+#[ignore = "needs network namespaces"]
+fn a_firewall_that_answers_with_icmp_errors_is_no_evidence_of_an_exit() {
+    let mut network = Network::start("");
+    network.reject_between(0, 2, &["meta l4proto != icmp reject"]);
+    network.reject_between(1, 2, &["meta l4proto != icmp reject"]);
+    for node in &network.nodes {
+        node.logs(DOWN);
+    }
+    network.nodes[2].eventually_shows("SMEMBERS online", &["\"c\""]);
+    network.heal();
 }
 
 #[test]
@@ -104,6 +140,7 @@ fn a_node_stays_up_while_tcp_is_rejected_and_udp_passes() {
     }
     network.nodes[0].logs(EXCLUDED);
     network.assert_never_logged(DOWN);
+    network.assert_never_logged(EXIT_DETECTED);
 }
 
 #[test]
@@ -113,6 +150,7 @@ fn a_node_stays_up_while_only_one_peer_is_rejected() {
     network.reject_between(0, 2, &[REJECT_UDP, REJECT_TCP]);
     network.nodes[0].logs(EXCLUDED);
     network.assert_never_logged(DOWN);
+    network.assert_never_logged(EXIT_DETECTED);
 }
 
 #[test]

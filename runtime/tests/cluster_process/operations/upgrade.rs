@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::membership::faults::CRASH_DETECTED;
+use crate::membership::faults::EXIT_DETECTED;
 use crate::operations::voters::{assert_next_ticket, wait_for_voters, with_majority};
 use crate::process::{Node, Plan, plans, state_of};
 
@@ -239,7 +239,7 @@ fn a_crash_is_detected_beside_an_old_node() {
         let next = nodes[0].ask("ATOMIC INCR ticket");
         assert_eq!(next, [format!("(integer) {ticket}")]);
     }
-    nodes[0].logs(CRASH_DETECTED);
+    nodes[0].logs(EXIT_DETECTED);
 }
 
 #[cfg(feature = "resp")]

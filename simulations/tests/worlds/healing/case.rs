@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use headcount::HomeRequires;
 use headcount_simulations::{Simulation, World};
 
 use crate::inspect::secs;
@@ -23,7 +22,6 @@ const SHORT_GRACE: Duration = Duration::from_secs(10);
 pub(super) struct Case {
     pub(super) seed: u64,
     pub(super) outage: Outage,
-    home_requires: HomeRequires,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,11 +61,9 @@ pub(super) const fn ms(ms: u64) -> Duration {
 
 impl Case {
     pub(super) fn new(seed: u64) -> Self {
-        let modes = [HomeRequires::Any, HomeRequires::Majority];
         Self {
             seed,
             outage: OUTAGES[seed as usize % OUTAGES.len()],
-            home_requires: modes[seed as usize / OUTAGES.len() % modes.len()],
         }
     }
 
@@ -77,7 +73,6 @@ impl Case {
             .latency(ms(1)..ms(3))
             .fail_on_panics()
             .configure(|config| {
-                config.home_requires = self.home_requires;
                 config.set_cluster_size(NODES.len());
                 config.resp.listen = Some("127.0.0.1:6379".to_owned());
                 match self.outage {

@@ -19,7 +19,6 @@ use self::case::{Case, OUTAGES};
 use self::script::Script;
 use crate::seeds::Failures;
 
-/// `HEADCOUNT_SIMULATION_SEEDS=0..16` runs each outage with `any` and with `majority`.
 #[test]
 #[ignore = "slow"]
 fn nothing_stale_comes_back_after_an_outage() {

@@ -14,7 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_hours(1);
 const TWO_HOURS_MS: i64 = 7_200_000;
 
-/// Keys that each node writes: enough for every node to be the home of some.
+/// How many keys each node writes.
 const KEYS: usize = 20;
 
 fn cluster(seed: u64, nodes: usize, has_disks: bool) -> Simulation {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use headcount::HomeRequires::{Any, Majority};
 use headcount::Presence;
 use headcount::membership::MemberState;
 use headcount_simulations::{Simulation, World, seeds};
@@ -29,7 +28,7 @@ fn start(world: &mut World) {
     world.settle();
 }
 
-/// Increments keys of every home node, and returns how long that took.
+/// Increments twenty keys, and returns how long that took.
 fn count(world: &mut World, node: &str) -> Duration {
     let began = world.now();
     world.on(node, async |presence| {
@@ -60,41 +59,40 @@ fn assert_all_stay_up(world: &mut World, span: Duration) {
 #[ignore = "slow"]
 fn the_entries_of_crashed_nodes_are_hidden_within_half_a_second_and_stay_hidden() {
     for (nodes, victims) in [(2, 1), (3, 1), (3, 2), (5, 2)] {
-        for (seed, requires) in seeds(0..4).zip([Any, Majority].into_iter().cycle()) {
-            let simulation = Simulation::new(seed).nodes(nodes);
-            simulation
-                .configure(|config| config.home_requires = requires)
-                .run(|world| {
-                    start(world);
-                    (0..victims).for_each(|node| world.crash(&format!("n{node}")));
-                    for _ in 0..12 {
-                        world.run_for(HALF_A_SECOND);
-                        for node in world.running() {
-                            assert_eq!(members(world, node, "online"), set(&world.running()));
-                        }
+        for seed in seeds(0..4) {
+            Simulation::new(seed).nodes(nodes).run(|world| {
+                start(world);
+                (0..victims).for_each(|node| world.crash(&format!("n{node}")));
+                for _ in 0..12 {
+                    world.run_for(HALF_A_SECOND);
+                    for node in world.running() {
+                        assert_eq!(members(world, node, "online"), set(&world.running()));
                     }
-                });
+                }
+            });
         }
     }
 }
 
 #[test]
-fn atomic_commands_do_not_wait_for_a_crashed_node() {
+fn atomic_commands_continue_within_a_second_of_any_kills() {
+    let cases: [(&[&str], &str, Duration); 4] = [
+        (&["n2"], "n0", HALF_A_SECOND),
+        (&["n0"], "n1", secs(1)),
+        (&["n1", "n2"], "n0", secs(1)),
+        (&["n0", "n1"], "n2", secs(1)),
+    ];
     for seed in seeds(0..2) {
-        for (requires, expected) in [
-            (Any, secs(0)..secs(7) / 10),
-            (Majority, secs(0)..secs(1) / 2),
-        ] {
-            Simulation::new(seed)
-                .configure(|config| config.home_requires = requires)
-                .run(|world| {
-                    start(world);
-                    count(world, "n0");
-                    world.crash("n2");
-                    let took = count(world, "n0");
-                    assert!(expected.contains(&took), "{requires}: {took:?}");
-                    assert_eq!(value(world, "n0", "7").as_deref(), Some("2"));
-                });
+        for (victims, survivor, limit) in cases {
+            Simulation::new(seed).run(|world| {
+                start(world);
+                count(world, survivor);
+                world.settle();
+                victims.iter().for_each(|victim| world.crash(victim));
+                let took = count(world, survivor);
+                assert!(took < limit, "{victims:?}: {took:?}");
+                assert_eq!(value(world, survivor, "7").as_deref(), Some("2"));
+            });
         }
     }
 }
@@ -164,40 +162,16 @@ fn a_firewall_that_rejects_everything_is_a_partition_and_heals_as_one() {
             assert_eq!(members(world, "n0", "online"), set(&["n0", "n1"]));
             assert_eq!(members(world, "n2", "online"), set(&["n2"]));
             count(world, "n0");
-            count(world, "n2");
+            let refused = world.on("n2", async |it| it.atomic().incr("7").await);
+            assert!(refused.is_err_and(|error| !error.may_have_been_executed()));
             world.run_for(secs(length) / 4);
             world.heal();
             world.settle();
             for node in ["n0", "n1", "n2"] {
                 assert_eq!(members(world, node, "online"), set(&["n0", "n1", "n2"]));
-                assert_eq!(value(world, node, "7").as_deref(), Some("2"));
+                assert_eq!(value(world, node, "7").as_deref(), Some("1"));
             }
             assert_eq!(world.node("n2").me(), before);
-        });
-    }
-}
-
-/// To a process, a suspension looks like a wall clock that jumps while the monotonic one does not.
-#[test]
-fn a_home_node_does_not_use_its_old_lease_after_a_suspension() {
-    for (suspended_ms, waits) in [(400, false), (600, true)] {
-        Simulation::new(1).run(|world| {
-            start(world);
-            let members = world.node("n0").members().current();
-            let is_own = |key: &String| {
-                let names = members.iter().map(|(member, _)| &member.node);
-                headcount_cluster::home(key.as_bytes(), names) == Some(&members[0].0.node)
-            };
-            let key = (0..20).map(|key| key.to_string()).find(is_own).unwrap();
-            count(world, "n0");
-            world.partition(&["n0"], &["n1", "n2"]);
-            world.set_clock("n0", suspended_ms);
-            world.run_for(HALF_A_SECOND / 2);
-            let began = world.now();
-            world.on("n0", async |presence| {
-                presence.atomic().incr(key).await.unwrap()
-            });
-            assert_eq!(world.now() > began + secs(1), waits, "{suspended_ms} ms");
         });
     }
 }

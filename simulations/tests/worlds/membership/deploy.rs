@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use headcount::{Asked, HomeRequires, Presence};
+use headcount::{Asked, Presence};
 use headcount_simulations::{Server, ServerResult, Simulation, seeds};
 use tokio::time::{Instant, interval, sleep};
 
@@ -69,19 +69,13 @@ async fn workload(server: Server, longest: Arc<Mutex<Duration>>) -> ServerResult
 
 #[test]
 fn no_call_fails_or_waits_for_a_timer_while_all_nodes_are_restarted_in_turn() {
-    let clusters = [
-        (HomeRequires::Any, 0),
-        (HomeRequires::Majority, 0),
-        (HomeRequires::Majority, 3),
-    ];
-    for (seed, (requires, voters)) in seeds(0..4).map(|seed| (seed, clusters[seed as usize % 3])) {
+    for (seed, voters) in seeds(0..4).map(|seed| (seed, [0, 0, 3][seed as usize % 3])) {
         let longest = Arc::new(Mutex::new(Duration::ZERO));
         let recorded = Arc::clone(&longest);
         let simulation = Simulation::of(NAMES)
             .seed(seed)
             .latency(LATENCY / 5..LATENCY)
             .configure(|config| {
-                config.home_requires = requires;
                 config.voters = NAMES[..voters].iter().map(ToString::to_string).collect();
             });
         simulation
@@ -99,7 +93,7 @@ fn no_call_fails_or_waits_for_a_timer_while_all_nodes_are_restarted_in_turn() {
                 let longest = *longest.lock().unwrap();
                 assert!(
                     (LATENCY..MAX_WAIT).contains(&longest),
-                    "{requires}, {voters} voters: {longest:?}"
+                    "{voters} voters: {longest:?}"
                 );
             });
     }
@@ -128,66 +122,58 @@ async fn pipeline(server: Server, replies: Arc<AtomicUsize>) -> ServerResult {
 }
 
 #[test]
-fn pipelined_calls_keep_their_order_and_succeed_while_home_nodes_change() {
-    for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        for seed in seeds(0..2) {
-            let replies = Arc::new(AtomicUsize::new(0));
-            let counted = Arc::clone(&replies);
-            Simulation::of(["a", "b", "c"])
-                .seed(seed)
-                .latency(LATENCY / 5..LATENCY / 2)
-                .configure(|config| config.home_requires = requires)
-                .tick(LATENCY / 5)
-                .node(move |server| pipeline(server, Arc::clone(&counted)))
-                .run(|world| {
-                    world.start_all();
-                    for (name, other) in [("b", "c"), ("c", "b")] {
-                        // The caller learns of the leave before the next home node does.
-                        world.slow_link(name, other, LATENCY * 4..LATENCY * 8);
-                        world.leave(name);
-                        world.start(name);
-                    }
-                    let so_far = replies.load(Ordering::Relaxed);
-                    world.until("the calls continue", TIMEOUT, |_| {
-                        replies.load(Ordering::Relaxed) > so_far + 1_000
-                    });
+fn pipelined_calls_keep_their_order_and_succeed_while_voters_leave_and_return() {
+    for seed in seeds(0..2) {
+        let replies = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&replies);
+        Simulation::of(["a", "b", "c"])
+            .seed(seed)
+            .latency(LATENCY / 5..LATENCY / 2)
+            .tick(LATENCY / 5)
+            .node(move |server| pipeline(server, Arc::clone(&counted)))
+            .run(|world| {
+                world.start_all();
+                for (name, other) in [("b", "c"), ("c", "b")] {
+                    // The caller learns of the leave before the other voter does.
+                    world.slow_link(name, other, LATENCY * 4..LATENCY * 8);
+                    world.leave(name);
+                    world.start(name);
+                }
+                let so_far = replies.load(Ordering::Relaxed);
+                world.until("the calls continue", TIMEOUT, |_| {
+                    replies.load(Ordering::Relaxed) > so_far + 1_000
                 });
-        }
+            });
     }
 }
 
 #[test]
 fn calls_and_requests_started_before_a_leave_get_their_replies() {
-    for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        let serving = async |server: Server| -> ServerResult {
-            let _serving = server
-                .node()
-                .requests()
-                .serve("slow", async |_: Asked<()>| sleep(secs(1)).await)
-                .await?;
-            std::future::pending().await
-        };
-        Simulation::of(["a", "b"])
-            .configure(|config| config.home_requires = requires)
-            .node(serving)
-            .run(|world| {
-                world.start_all();
-                world.until("both serve", TIMEOUT, |world| {
-                    world.node("b").requests().nodes("slow").len() == 2
-                });
-                let node = world.node("b");
-                world.on("b", async move |presence| {
-                    let atomic = presence.atomic();
-                    let counts = join_all((0..20).map(|key| atomic.incr(key.to_string())));
-                    let mut replies = node.requests().ask_all::<()>("slow", &()).unwrap();
-                    let (counts, _) = tokio::join!(biased; counts, node.leave());
-                    assert_eq!(counts, vec![Ok(1); 20]);
-                    for _ in 0..2 {
-                        assert_eq!(replies.recv().await.unwrap().1, Ok(()));
-                    }
-                });
-            });
-    }
+    let serving = async |server: Server| -> ServerResult {
+        let _serving = server
+            .node()
+            .requests()
+            .serve("slow", async |_: Asked<()>| sleep(secs(1)).await)
+            .await?;
+        std::future::pending().await
+    };
+    Simulation::of(["a", "b"]).node(serving).run(|world| {
+        world.start_all();
+        world.until("both serve", TIMEOUT, |world| {
+            world.node("b").requests().nodes("slow").len() == 2
+        });
+        let node = world.node("b");
+        world.on("b", async move |presence| {
+            let atomic = presence.atomic();
+            let counts = join_all((0..20).map(|key| atomic.incr(key.to_string())));
+            let mut replies = node.requests().ask_all::<()>("slow", &()).unwrap();
+            let (counts, _) = tokio::join!(biased; counts, node.leave());
+            assert_eq!(counts, vec![Ok(1); 20]);
+            for _ in 0..2 {
+                assert_eq!(replies.recv().await.unwrap().1, Ok(()));
+            }
+        });
+    });
 }
 
 #[test]

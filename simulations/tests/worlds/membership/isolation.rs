@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use headcount::HomeRequires::{Any, Majority};
 use headcount::Presence as _;
 use headcount::membership::MemberState;
 use headcount_simulations::{Simulation, World, seeds};
@@ -66,21 +65,14 @@ fn a_new_node_that_reaches_an_isolated_one_restores_its_players() {
 
 /// `impair` breaks the path between a healthy node and `c`, for longer than the grace period.
 fn check_isolation(impair: fn(&mut World, &str)) {
-    let stalled = "the home node lacks writes of `c`, and waited for them on its stalled link";
+    let stalled = "the node that executed a command lacked writes of `c`, and waited for them on its stalled link";
     for seed in seeds_with(
         0..3,
         &[(4, stalled), (6, stalled), (8, "it once replaced seed 2")],
     ) {
         let simulation = Simulation::of(["a", "b", "c"])
             .seed(seed)
-            .configure(|config| {
-                config.grace = GRACE;
-                config.home_requires = if seed.is_multiple_of(2) {
-                    Any
-                } else {
-                    Majority
-                };
-            });
+            .configure(|config| config.grace = GRACE);
         simulation.tick(Duration::from_millis(5)).run(|world| {
             world.start_all();
             world.on("c", async |it| {

@@ -47,7 +47,7 @@ fn busy_cluster(seed: u64, callers: &'static [&str]) -> Simulation {
     Simulation::new(seed).node(move |server| async move {
         if callers.contains(&server.name()) {
             for key in (0..20).cycle() {
-                // Calls to a failed home may fail, and must not hold up the others.
+                // Calls to a failed leader may fail, and must not hold up the others.
                 let atomic = server.presence().atomic();
                 let _ = timeout(SECOND / 10, atomic.incr(format!("k{key}"))).await;
                 sleep(SECOND / 50).await;

@@ -4,6 +4,7 @@ mod clocks;
 mod cold_seeds;
 mod crash_detection;
 mod deploy;
+mod exits;
 mod isolation;
 pub(crate) mod log;
 mod partition;

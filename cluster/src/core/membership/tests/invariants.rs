@@ -10,6 +10,7 @@ enum Step {
     Contact(u8, u64),
     Leave(u8, u64),
     Crash(u8, u64),
+    Exit(u8, u64),
     Isolate(u8, u64),
     EndIsolation(u8, u64),
     Wait(u64),
@@ -22,6 +23,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         1 => who().prop_map(|(node, incarnation)| Step::Contact(node, incarnation)),
         1 => who().prop_map(|(node, incarnation)| Step::Leave(node, incarnation)),
         1 => who().prop_map(|(node, incarnation)| Step::Crash(node, incarnation)),
+        1 => who().prop_map(|(node, incarnation)| Step::Exit(node, incarnation)),
         1 => who().prop_map(|(node, incarnation)| Step::Isolate(node, incarnation)),
         1 => who().prop_map(|(node, incarnation)| Step::EndIsolation(node, incarnation)),
         2 => (0_u64..400).prop_map(Step::Wait),
@@ -35,6 +37,7 @@ proptest! {
         let mut harness = Harness::new();
         let mut announced: BTreeMap<Member, bool> = BTreeMap::new();
         let mut gone: BTreeSet<Member> = BTreeSet::new();
+        let mut exited: BTreeSet<Member> = BTreeSet::new();
         for step in steps {
             match step {
                 Step::See(seen) => {
@@ -49,6 +52,11 @@ proptest! {
                 }
                 Step::Leave(node, incarnation) => harness.core.handle_leave(named(node, incarnation).origin()),
                 Step::Crash(node, incarnation) => harness.core.handle_crash(harness.now, &named(node, incarnation)),
+                Step::Exit(node, incarnation) => {
+                    let member = named(node, incarnation);
+                    harness.core.handle_exit(harness.now, &member);
+                    exited.extend(announced.contains_key(&member).then_some(member));
+                }
                 Step::Isolate(node, incarnation) => harness.core.isolate(&named(node, incarnation)),
                 Step::EndIsolation(node, incarnation) => harness.core.end_isolation(&named(node, incarnation)),
                 Step::Wait(seconds) => {
@@ -60,9 +68,10 @@ proptest! {
                 match event {
                     Up(member) => {
                         prop_assert!(!gone.contains(&member), "invariant 1");
+                        prop_assert!(!exited.contains(&member));
                         prop_assert_ne!(announced.insert(member, true), Some(true));
                     }
-                    Down(member) | Crashed(member) | MembershipEvent::Isolated(member) => prop_assert_eq!(announced.insert(member, false), Some(true)),
+                    Down(member) | Crashed(member) | MembershipEvent::Exited(member) | MembershipEvent::Isolated(member) => prop_assert_eq!(announced.insert(member, false), Some(true)),
                     Gone(member, _) => {
                         prop_assert!(announced.remove(&member).is_some(), "invariant 3");
                         prop_assert!(gone.insert(member), "invariant 3");
