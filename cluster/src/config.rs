@@ -76,8 +76,7 @@ pub struct ClusterConfig {
     pub stored_identity: Option<StoredIdentity>,
     /// The expected number of nodes. Default 0: unknown.
     pub cluster_size: usize,
-    /// The nodes of which more than half must stay usable as home nodes when links break. Default:
-    /// none.
+    /// The nodes of which more than half must not be excluded when links break. Default: none.
     pub voters: BTreeSet<NodeId>,
     /// The failure domain that this node publishes to its peers. Default: none.
     pub zone: Option<String>,

@@ -11,8 +11,8 @@ use crate::link::handshake::Refusal;
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct ClusterStats {
-    /// Whether this node is running but unreachable from some peers, so that it is not the home
-    /// node of any key.
+    /// Whether this node is running but unreachable from some peers, so that it is avoided as
+    /// the leader.
     pub is_out_of_reach: bool,
     /// Links that are established now.
     pub links_up: usize,

@@ -56,7 +56,7 @@ pub enum ClusterEvent {
         is_graceful: bool,
     },
     /// The complete set of live nodes that some nodes cannot reach. Every node excludes them when
-    /// assigning work. The set may include this node.
+    /// choosing the leader. The set may include this node.
     Excluded(BTreeSet<Origin>),
     /// A peer sent a frame.
     Frame {

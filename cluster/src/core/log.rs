@@ -142,7 +142,7 @@ impl MembershipLog {
     pub(super) fn warn_excluded(&self, member: &Member, links: usize) {
         warn!(
             node = %self.node, peer = %member.node, addr = %member.addr,
-            "{} is running, but {links} of its links with live nodes are broken, so it is not used as a home node \
+            "{} is running, but {links} of its links with live nodes are broken, so it is avoided as the leader \
              until they recover; check that TCP passes between {} and the other nodes, in both directions",
             member.node, member.addr
         );

@@ -473,7 +473,7 @@ impl Core {
                     self.emit(ClusterEvent::MemberSuspended(member));
                 }
                 MembershipEvent::Fenced(member, reason) => {
-                    self.forget_unwatchable_peers();
+                    self.end_exit_detection(&member, reason);
                     self.emit(ClusterEvent::MemberFenced(member.origin(), reason));
                 }
                 MembershipEvent::Returning(_) => {
@@ -527,7 +527,7 @@ impl Core {
         }
         self.remove_dialer(member);
         self.stalls.forget(member.origin());
-        // Only a member that has had a link can hold a lease from this node.
+        // The layer above has nothing to recover from a member that has never had a link.
         if self.crash_detection.forget(member.origin()) && reason == GoneReason::Superseded {
             self.emit(ClusterEvent::MemberCrashed(member.origin()));
         }

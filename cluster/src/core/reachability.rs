@@ -1,4 +1,4 @@
-//! Reachability: detects broken links and excludes partly reachable nodes from being home nodes.
+//! Reachability: detects broken links and excludes partly reachable nodes from leadership.
 //!
 //! A firewall may allow a node's UDP traffic but block TCP. The node is then alive, but no other
 //! node can exchange data with it. Each node publishes by gossip the live nodes to which it has had
@@ -40,7 +40,7 @@ impl Reachability {
             .is_some_and(|health| health.is_broken)
     }
 
-    /// Whether a member is excluded from being a home node.
+    /// Whether a member is excluded from leadership.
     pub(super) fn is_excluded(&self, member: &Member) -> bool {
         self.excluded.contains(&member.origin())
     }
@@ -137,8 +137,7 @@ impl LinkHealth {
 }
 
 impl Core {
-    /// Whether this node is excluded from being a home node because some live nodes cannot reach
-    /// it.
+    /// Whether this node is excluded from leadership, because some live nodes cannot reach it.
     pub fn is_excluded(&self) -> bool {
         self.reachability.is_excluded(&self.me)
     }

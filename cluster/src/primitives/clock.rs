@@ -94,7 +94,7 @@ impl WallClock for ExactClock {
         WallMs(since.as_millis() as u64)
     }
 
-    /// Includes time spent suspended, so that a home node's lease also expires during a suspension.
+    /// Includes time spent suspended, so that a lease also expires during a suspension.
     #[cfg(target_os = "linux")]
     fn monotonic(&self) -> Option<Duration> {
         rustix::time::clock_gettime(rustix::time::ClockId::Boottime)

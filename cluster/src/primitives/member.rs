@@ -72,8 +72,8 @@ pub struct MemberDetails {
     pub round_trip: Option<Duration>,
     /// How far the member's wall clock is ahead of this node's, in milliseconds.
     pub clock_ahead_ms: Option<i64>,
-    /// Whether the member is running but unreachable from some nodes, so that it is not the home
-    /// node of any key.
+    /// Whether the member is running but unreachable from some nodes, so that it is avoided as
+    /// the leader.
     #[doc(alias = "unreachable")]
     pub is_left_out: bool,
     /// Whether the member's gossip arrives over UDP. If not, gossip falls back to the TCP link.

@@ -1,6 +1,6 @@
-//! Home node selection by rendezvous (highest random weight) hashing.
+//! Rendezvous (highest random weight) hashing, which assigns each key to one node, its *home*.
 //!
-//! Every node computes the same home node from the same set of live nodes, without a shared table.
+//! Every node computes the same home from the same set of live nodes, without a shared table.
 //! Invariant: when a node joins or leaves, only the keys that it gains or loses move. The hash is
 //! stable across builds and machines, because nodes of different versions must agree.
 
@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::primitives::id::NodeId;
 
-/// Returns the home node of `key`, or `None` if `nodes` is empty. The order of `nodes` does not
+/// Returns the home of `key`, or `None` if `nodes` is empty. The order of `nodes` does not
 /// matter.
 pub fn home<'a>(key: &[u8], nodes: impl IntoIterator<Item = &'a NodeId>) -> Option<&'a NodeId> {
     let key_hash = xxh3_64_with_seed(key, 0);
@@ -17,7 +17,7 @@ pub fn home<'a>(key: &[u8], nodes: impl IntoIterator<Item = &'a NodeId>) -> Opti
         .max_by_key(|node| (weight(key_hash, node), *node))
 }
 
-/// A node's score for a key. The node with the highest score is the key's home node.
+/// A node's score for a key. The node with the highest score is the key's home.
 pub fn score(key: &[u8], node: &NodeId) -> u64 {
     weight(xxh3_64_with_seed(key, 0), node)
 }

@@ -43,6 +43,9 @@ const QUEUED_FIN_WINDOW: Duration = Duration::from_secs(1);
 /// How long after a long pause of this process its seeds may still lead it to newer nodes.
 const REDISCOVERY_WINDOW: Duration = MAX_PROBE_DELAY.saturating_add(Duration::from_secs(2));
 
+/// How long after a member is Gone its successor can still show that it has exited.
+const SUCCESSOR_WINDOW: Duration = Duration::from_mins(1);
+
 /// The time between two attempts to open the idle connection of a link.
 const REDIAL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -70,6 +73,7 @@ struct WatchedPeer {
     connections: BTreeMap<Direction, IdleConnection>,
     /// When its last link was lost, if it worked until then.
     link_worked_until: Option<Duration>,
+    gone_at: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -189,6 +193,7 @@ impl Core {
                 && peer.addr.ip().is_loopback()
                 && ours.remote.ip().is_loopback(),
             link_worked_until: earlier.as_ref().and_then(|it| it.link_worked_until),
+            gone_at: None,
             connections: earlier.map(|it| it.connections).unwrap_or_default(),
         };
         let connection = IdleConnection { number, is_direct };
@@ -297,6 +302,9 @@ impl Core {
     pub(super) fn end_exit_detection(&mut self, member: &Member, reason: GoneReason) {
         let origin = member.origin();
         self.exits.dials.remove(&origin);
+        if let Some(watched) = self.exits.peers.get_mut(&origin) {
+            watched.gone_at = Some(self.now);
+        }
         if reason == GoneReason::Left {
             self.unwatch(origin);
         } else if reason == GoneReason::Superseded
@@ -316,12 +324,17 @@ impl Core {
     }
 
     /// Forgets the peers of which no more evidence is expected.
-    pub(super) fn forget_unwatchable_peers(&mut self) {
+    fn forget_unwatchable_peers(&mut self) {
         let (membership, checks) = (&self.membership, &self.exits.checks);
         self.exits.peers.retain(|origin, it| {
             !it.connections.is_empty()
                 || checks.contains_key(origin)
-                || membership.member(&it.member.node).is_some()
+                || membership
+                    .state(&it.member)
+                    .is_some_and(|state| state != MemberState::Gone)
+                || it
+                    .gone_at
+                    .is_some_and(|at| self.now < at + SUCCESSOR_WINDOW)
                 || membership.is_suspended(&it.member)
         });
     }

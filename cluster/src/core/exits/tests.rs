@@ -360,6 +360,17 @@ fn a_successor_is_evidence_only_as_another_process_that_has_bound_the_same_addre
 }
 
 #[test]
+fn a_successor_is_evidence_also_if_a_peer_has_reported_it_first() {
+    let mut harness = Harness::new(REMOTE);
+    let (now, origin) = (harness.core.now, harness.peer.origin());
+    (harness.core).declare_gone(now, origin, GoneReason::Superseded);
+    harness.run(SECOND);
+    let successor = harness.link_successor(2);
+    harness.greet(&successor, |_| ());
+    assert!(harness.exits_within(SECOND));
+}
+
+#[test]
 fn a_restart_during_the_probes_reports_the_exit_before_the_member_is_gone() {
     let mut harness = Harness::new(REMOTE);
     harness.kill();
