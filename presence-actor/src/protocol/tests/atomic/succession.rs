@@ -98,6 +98,7 @@ fn survivors_await_a_silent_voter_until_it_is_forgotten() {
     assert_eq!(awaited(&mut world, 4), ["n1"]);
     world.nodes[4].forget_node(&member(1, 1).node).unwrap();
     world.remove_node(1, GoneReason::Forgotten, &[3, 4]);
+    world.flush();
     assert_eq!(ticket(&mut world, 4, &[3, 4]), number(1));
 }
 
