@@ -11,8 +11,8 @@
 //!   reserve; `flush_copies`: copies from before a `FLUSHALL`
 //! - `copies_file`: a second file, with the actor snapshots that this node stores as a backup node
 //! - `consensus_file`: a third file, with the Raft log
-//! - `unused_files`: merging the files of stopped nodes before a cluster is founded; `node_dirs`:
-//!   those in `data_dir`; `kept_dir`: those that nodes without a `data_dir` have kept
+//! - `unused_files`: merging the files of stopped nodes; `node_dirs`: those in `data_dir`;
+//!   `kept_dir`: those that nodes without a `data_dir` have kept
 
 mod consensus_file;
 mod copies_file;

@@ -116,6 +116,10 @@ impl NodeDirs {
         }
     }
 
+    pub(super) fn has_log(file: &FoundFile) -> bool {
+        folder_of(file).join(CONSENSUS_FILE).exists()
+    }
+
     /// Reads the Raft log beside a file. One that is damaged is ignored, as its node would. It blocks.
     pub(super) fn read_log(&self, file: &FoundFile) -> Result<StoredLog, DiskError> {
         let path = folder_of(file).join(CONSENSUS_FILE);

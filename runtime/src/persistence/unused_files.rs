@@ -1,10 +1,11 @@
-//! Merging the files of stopped nodes, before this node or a peer founds a cluster.
+//! Merging the files of stopped nodes: before this node or a peer founds a cluster, and when it has
+//! survived most voters.
 //!
 //! The core says when to search, and which files belong to the cluster. They are merged from the
 //! newest to the oldest, so a node without data continues the cluster that ran last.
 //!
 //! Invariant: nothing is deleted before this node's own files have it, so a crash at any point only
-//! makes the next founder repeat the merge.
+//! makes another node repeat the merge.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -13,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use headcount_cluster::{ClusterConfig, NodeId};
 use headcount_presence::actor::{Driver, FileSink};
 use headcount_presence::protocol::{FileOwner, Restore, State, StoredLog, UnusedFile};
@@ -29,6 +31,10 @@ use super::{format, load};
 
 /// How long this node waits for each of its own files. After that, it deletes nothing.
 const SYNC_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The pause between a survivor's searches. A process releases its directory only after it has closed
+/// its connections, so the first search may come too early.
+const SURVIVOR_SEARCH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A data file as it was found.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -136,9 +142,70 @@ impl FileMerger {
             });
             self.sink.end_search(failure.map(|it| it.to_string()));
         }
-        if let Some(kept) = self.sources.kept {
-            kept.expire_files().await;
+        let expiring = self.sources.kept.take().map(KeptDir::expire_files);
+        let surviving = (self.sources.nodes.take().zip(disk))
+            .map(async |(nodes, disk)| self.replace_exited_voters(&nodes, &disk).await);
+        futures::join!(OptionFuture::from(expiring), OptionFuture::from(surviving));
+    }
+
+    /// Takes the place of killed voters that had the same `data_dir`, whenever they are awaited.
+    async fn replace_exited_voters(&mut self, nodes: &NodeDirs, disk: &DiskHandle) {
+        self.has_own_data = true;
+        self.handled.clear();
+        let mut has_failed = false;
+        loop {
+            self.sink.wait_until(State::wants_unused_files).await;
+            let searched = self.search_exited_voters(nodes, disk).await;
+            if let (Err(error), false) = (&searched, has_failed) {
+                warn!(node = %self.sources.node, "this node cannot merge the files of stopped nodes: {error}");
+            }
+            has_failed = searched.is_err();
+            sleep(SURVIVOR_SEARCH_INTERVAL).await;
         }
+    }
+
+    async fn search_exited_voters(
+        &mut self,
+        nodes: &NodeDirs,
+        disk: &DiskHandle,
+    ) -> Result<(), DiskError> {
+        let files = self.unhandled(nodes.list().await?);
+        if !files.iter().any(|it| self.is_awaited(it)) {
+            return Ok(());
+        }
+        let _merging = lock(nodes.path()).await?;
+        let (mut unused, mut locks, mut has_unlinked_process) = (Vec::new(), Vec::new(), false);
+        // A node that does not vote may have taken over a log, and then been killed too.
+        for found in self.unhandled(nodes.list().await?) {
+            match NodeDirs::try_lock(&found)? {
+                Some(lock) if self.read(|it| it.needs_files_of(&found.name)) => {
+                    locks.push(lock);
+                    unused.push(found);
+                }
+                Some(_) => {}
+                None => has_unlinked_process = true,
+            }
+        }
+        // That process may have the logs that are missing.
+        unused.retain(|it| !has_unlinked_process || NodeDirs::has_log(it));
+        if !unused.iter().any(|it| self.is_awaited(it)) {
+            return Ok(());
+        }
+        let mut merged = Vec::new();
+        for found in unused {
+            merged.extend(self.merge(found, Some(nodes)).await?);
+        }
+        for file in &merged {
+            // If its log stays, a later search may have to take it over.
+            self.handled.remove(&file.found);
+        }
+        self.retire_all(&merged, Some(disk)).await;
+        self.sink.end_search(None);
+        Ok(())
+    }
+
+    fn is_awaited(&self, file: &FoundFile) -> bool {
+        self.read(|state| state.exited_voters_awaited_for_disks().contains(&file.name))
     }
 
     async fn search(&mut self, disk: Option<&DiskHandle>) -> Result<(), DiskError> {
@@ -172,15 +239,7 @@ impl FileMerger {
                 merged.extend(self.merge(found, Some(nodes)).await?);
             }
         }
-        if merged.is_empty() || !self.sync(disk).await {
-            return Ok(());
-        }
-        for file in merged {
-            if let Err(error) = self.retire(&file).await {
-                warn!(node = %self.sources.node, "the files of the stopped node {} are merged, but cannot be \
-                    deleted: {error}", file.found.name);
-            }
-        }
+        self.retire_all(&merged, disk).await;
         Ok(())
     }
 
@@ -239,7 +298,7 @@ impl FileMerger {
         found: FoundFile,
         nodes: Option<&NodeDirs>,
     ) -> Result<Option<MergedFile>, DiskError> {
-        if self.read(State::has_ready_peer) {
+        if !self.read(State::wants_unused_files) {
             return Ok(None);
         }
         let (node, started_at) = (self.sources.node.clone(), Instant::now());
@@ -307,6 +366,20 @@ impl FileMerger {
         let shared = self.sink.shared();
         timeout(SYNC_TIMEOUT, disk.sync()).await == Ok(Ok(()))
             && shared.wait_until(SYNC_TIMEOUT, State::is_log_saved).await
+    }
+
+    /// Retires the files once this node's own have their contents. One that fails is not tried again.
+    async fn retire_all(&mut self, merged: &[MergedFile], disk: Option<&DiskHandle>) {
+        if merged.is_empty() || !self.sync(disk).await {
+            return;
+        }
+        for file in merged {
+            if let Err(error) = self.retire(file).await {
+                warn!(node = %self.sources.node, "the files of the stopped node {} are merged, but cannot be \
+                    deleted: {error}", file.found.name);
+                self.handled.insert(file.found.clone());
+            }
+        }
     }
 
     /// Deletes a stopped node's Raft log. Its data file stays until a later founder has no use for it,

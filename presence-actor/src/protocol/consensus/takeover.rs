@@ -4,6 +4,9 @@
 //! log has every committed entry of the other. Once it is saved, the shell deletes the voter's file,
 //! so that the voter can never vote with it again. Only then is the voter forgotten, which allows a
 //! [new generation](super::generation) without it.
+//!
+//! A starting node does this before its first leader. A survivor does it for the voters that have
+//! exited, and only stops waiting for their disks: the other conditions for a generation remain.
 
 use headcount_cluster::NodeId;
 
@@ -28,11 +31,9 @@ impl State {
         known.exists().then_some(UnusedLog { raft, known })
     }
 
-    /// Keeps a stopped node's log if it is more up to date. Its data must have been merged.
+    /// Keeps a stopped node's log if it is more up to date. Its data must have been merged, and this
+    /// node must have no leader.
     pub(crate) fn take_over_log(&mut self, UnusedLog { raft, known }: UnusedLog) {
-        if self.consensus.has_had_leader {
-            return;
-        }
         let (own, generation) = (&self.consensus.raft, self.consensus.known.generation);
         if (known.generation, raft.last()) > (generation, own.last()) {
             let vote = if (generation, own.term()) >= (known.generation, raft.term()) {
@@ -69,9 +70,14 @@ impl State {
     /// Whether the log of a node whose files were merged must be deleted. It stays if the node will
     /// return under its name, or if its vote may be needed in place of an absent voter's.
     pub fn should_retire_log_of(&self, node: &NodeId) -> bool {
+        if !self.has_taken_log_of(node) {
+            return false;
+        }
+        if self.consensus.has_had_leader {
+            return self.exited_voters_awaited_for_disks().contains(node);
+        }
         let (voters, present) = (self.required_names(false), self.present_nodes());
-        !self.consensus.has_had_leader
-            && !self.limits.voters.contains(node)
+        !self.limits.voters.contains(node)
             && (voters.is_subset(&present) || !voters.iter().any(|it| self.is_own_name(it)))
     }
 
@@ -80,13 +86,13 @@ impl State {
         self.required_names(false).contains(node)
     }
 
-    /// Stops waiting for a voter whose log a starting node has taken over and deleted.
+    /// Stops waiting for a voter whose log this node or a peer has taken over and deleted.
     pub(crate) fn forget_retired_voter(&mut self, voter: &NodeId) {
-        if self.consensus.has_had_leader {
+        if self.leader().is_some() {
             return;
         }
         self.consensus.retired.insert(voter.clone());
-        if !self.is_up(voter) {
+        if !self.consensus.has_had_leader && !self.is_up(voter) {
             self.consensus.forgotten.insert(voter.clone());
         }
         self.consensus.needs_review = true;

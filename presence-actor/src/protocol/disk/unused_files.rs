@@ -1,8 +1,9 @@
-//! Merging the files that no running node uses, before a cluster is founded.
+//! Merging the files that no running node uses: before a cluster is founded, and when the survivors
+//! of a crash wait for the disks of voters that have exited.
 //!
-//! A file is merged like a peer's snapshot, so its age does no harm. A node that finds a ready peer
-//! merges nothing. The shell finds and reads the files, and this module decides when it does so and
-//! which files belong to the cluster.
+//! A file is merged like a peer's snapshot, so its age does no harm. A starting node that finds a
+//! ready peer merges nothing. The shell finds and reads the files, and this module decides when it
+//! does so and which files belong to the cluster.
 //!
 //! Starting nodes may have different directories. So each sends its peers a [`FileReport`], and the
 //! founder waits for the files that only they can read.
@@ -56,7 +57,7 @@ pub enum SkipReason {
     /// It would undo a restore.
     #[error("it predates the restore of a backup")]
     BeforeRestore,
-    /// This node's own file is obsolete, so the node stops.
+    /// This node's own file is obsolete, so a starting node stops.
     #[error("a backup was restored into it after this node's other data was written")]
     AfterRestore,
 }
@@ -71,6 +72,8 @@ pub(super) struct UnusedFiles {
     has_merged_data: bool,
     /// The nodes whose registration ends when this one is ready.
     replaced: Vec<NodeId>,
+    /// The nodes whose logs the current search has taken over.
+    taken_logs: BTreeSet<NodeId>,
     pub(super) report: FileReport,
     reports: BTreeMap<Origin, FileReport>,
     wait: Option<FileWait>,
@@ -101,6 +104,16 @@ impl State {
         self.disk.unused.search == Search::Due
     }
 
+    /// Whether to merge another file. A starting node stops when it finds a ready peer, and a survivor
+    /// when enough voters are back, or when it could not save the data.
+    pub fn wants_unused_files(&self) -> bool {
+        if self.readiness.is_ready() {
+            !self.exited_voters_awaited_for_disks().is_empty() && !self.is_disk_failing()
+        } else {
+            !self.has_ready_peer()
+        }
+    }
+
     /// Whether a peer is ready, so that this node joins instead of founding.
     pub fn has_ready_peer(&self) -> bool {
         self.established_ready_peers().next().is_some()
@@ -128,12 +141,12 @@ impl State {
                 return Err(SkipReason::BeforeRestore);
             }
             if file.restored_at > self.restored_at() && self.journal.is_some() {
-                self.disk.is_obsolete = true;
+                self.disk.is_obsolete |= !self.readiness.is_ready();
                 return Err(SkipReason::AfterRestore);
             }
         }
         self.disk.unused.has_merged_data = true;
-        if self.journal.is_some() {
+        if self.journal.is_some() && !self.readiness.is_ready() {
             (self.disk.loaded_at).get_or_insert(self.replica.uptime.last_round_at());
         }
         let is_new = !self.has_applied(&file.covered.iter().collect::<Vec<_>>());
@@ -148,8 +161,11 @@ impl State {
         // A process that has kept its data early in its leave may still be running.
         (file.gone).retain(|it| *it != self.origin() && !self.peers.contains_key(it));
         self.handle_gone(&file.gone, GoneReason::Reported, now);
-        if let Some(log) = file.log {
-            self.take_over_log(log);
+        if self.leader().is_none() {
+            if let Some(log) = file.log {
+                self.take_over_log(log);
+            }
+            self.disk.unused.taken_logs.insert(name.clone());
         }
         match file.owner {
             FileOwner::Persistent => self.disk.unused.replaced.push(name.clone()),
@@ -177,6 +193,7 @@ impl State {
             unused.report.unmerged.clear();
         }
         unused.failure = failure;
+        unused.taken_logs.clear();
         let frame = Frame::Files(Box::new(unused.report.clone()));
         self.peers.broadcast(Peer::is_linked, &frame);
         self.update_persistent_nodes(now);
@@ -186,6 +203,11 @@ impl State {
 
 /// The protocol's side.
 impl State {
+    /// Whether the current search has taken over a node's log, or has found that it has none.
+    pub(in crate::protocol) fn has_taken_log_of(&self, node: &NodeId) -> bool {
+        self.disk.unused.taken_logs.contains(node)
+    }
+
     /// Why the files keep this node from founding a cluster, if they do.
     pub(crate) fn file_wait(&self) -> Option<&FileWait> {
         (self.disk.unused.wait.as_ref()).filter(|_| !self.has_ready_peer())
@@ -301,11 +323,13 @@ impl State {
 
     /// Takes the place of the nodes whose files this one has merged, and ends the reports.
     fn replace_merged_nodes(&mut self) {
-        let has_had_leader = self.consensus.has_had_leader;
+        if !self.disk.unused.taken_logs.is_empty() {
+            return; // this node's own files may not have the merged data yet
+        }
         let UnusedFiles {
             replaced, report, ..
         } = std::mem::take(&mut self.disk.unused);
-        if !has_had_leader {
+        if self.leader().is_none() {
             self.disk.unused.report.retired_voters = report.retired_voters;
         }
         for node in replaced {

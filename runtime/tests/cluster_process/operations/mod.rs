@@ -8,5 +8,6 @@ mod from_0_1;
 mod full_shutdown;
 mod last_node;
 mod mixed_hosts;
+mod survivors;
 mod upgrade;
-mod voters;
+pub(crate) mod voters;
