@@ -14,7 +14,7 @@ mod cli;
 mod deploys;
 mod harness;
 mod hosting;
-#[cfg(all(feature = "resp", target_os = "linux"))]
+#[cfg(all(feature = "http", feature = "resp", target_os = "linux"))]
 mod linearizable;
 mod membership;
 mod memory;
