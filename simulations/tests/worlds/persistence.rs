@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use headcount::node::SaveError;
 use headcount::presence::TryAgain;
-use headcount::{Error, HomeRequires, Presence as _};
+use headcount::{Error, Presence as _};
 use headcount_simulations::{Simulation, World, seeds};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
@@ -153,8 +153,7 @@ fn an_atomic_result_saved_by_a_majority_is_never_repeated() {
 #[test]
 fn most_voters_resume_from_their_disks_after_a_power_loss() {
     let simulation = with_disks(0).configure(|config| {
-        (config.home_requires, config.voters) =
-            (HomeRequires::Majority, NODES.map(str::to_owned).into());
+        config.voters = NODES.map(str::to_owned).into();
     });
     simulation.run(|world| {
         let ticket = |world: &mut World| {
@@ -177,7 +176,7 @@ fn most_voters_resume_from_their_disks_after_a_power_loss() {
 }
 
 #[test]
-fn a_node_with_a_full_disk_keeps_serving_and_saves_once_there_is_room() {
+fn a_node_with_a_full_disk_refuses_more_data_and_saves_once_there_is_room() {
     with_disks(0).nodes(1).run(|world| {
         let push = |world: &mut World| {
             world.on("n0", async |presence| {
@@ -194,14 +193,15 @@ fn a_node_with_a_full_disk_keeps_serving_and_saves_once_there_is_room() {
                 .contains("cannot be written")
         );
         world.run_for(10 * SECOND);
-        assert_eq!(push(world), Ok(2));
+        assert!(matches!(push(world), Err(Error::DiskFull { .. })));
+        assert_eq!(world.read("n0", async |it| it.llen("k").await), Ok(1));
         assert!(world.node("n0").stats().presence.disk_behind_seconds >= 9);
         world.set_disk_size("n0", usize::MAX);
         world.until("the file is up to date", 7 * SECOND, |it| {
             it.node("n0").stats().presence.disk_behind_seconds == 0
         });
         world.restart("n0");
-        assert_eq!(push(world), Ok(3));
+        assert_eq!(push(world), Ok(2));
     });
 }
 
@@ -283,15 +283,16 @@ fn a_volume_that_the_file_has_filled_recovers_once_the_data_takes_less_than_a_qu
     with_disks(0).nodes(1).run(|world| {
         world.set_disk_size("n0", 400_000);
         world.start_all();
-        let is_full = (0..1000).any(|write| {
-            world
-                .on("n0", async move |it| {
-                    it.set((write % 55).to_string(), "x".repeat(4000)).await
-                })
-                .unwrap();
-            save(world, "n0", 1).is_err()
+        let refusal = (0..1000).find_map(|write| {
+            let key = (write % 55).to_string();
+            let written = world.on("n0", async move |it| it.set(key, "x".repeat(4000)).await);
+            drop(save(world, "n0", 1));
+            written.err()
         });
-        assert!(is_full);
+        assert!(
+            matches!(refusal, Some(Error::DiskFull { .. })),
+            "{refusal:?}"
+        );
         for key in 22..55 {
             world
                 .on("n0", async move |presence| {
@@ -300,6 +301,8 @@ fn a_volume_that_the_file_has_filled_recovers_once_the_data_takes_less_than_a_qu
                 .unwrap();
         }
         world.run_for(7 * SECOND);
+        let written = world.on("n0", async |it| it.set("0", "x".repeat(4000)).await);
+        written.unwrap();
         save(world, "n0", 1).unwrap();
         world.restart("n0");
         assert_eq!(

@@ -1,8 +1,8 @@
-//! With `majority`, full volumes refuse growing writes, and can be drained.
+//! Full volumes refuse growing writes, and can be drained.
 
 use std::time::Duration;
 
-use headcount::{Error, HomeRequires, Presence as _};
+use headcount::{Error, Presence as _};
 use headcount_presence::internal::{Condition, Health};
 use headcount_presence::protocol::Remedy;
 use headcount_simulations::{Simulation, World, seeds};
@@ -22,7 +22,7 @@ fn run(seed: u64, scenario: impl FnOnce(&mut World, [&str; 3]) + Send) {
     Simulation::new(seed)
         .tick(Duration::from_millis(5))
         .latency(Duration::from_millis(1)..Duration::from_millis(5))
-        .configure(primary_mode(HomeRequires::Majority))
+        .configure(primary_mode)
         .configure(|config| {
             config.data_dir = Some("data".into());
             config.voters = NODES.map(String::from).into();
@@ -269,12 +269,10 @@ fn an_idle_voter_that_cannot_vote_is_unready_only_while_the_others_have_a_leader
 fn doctor_has_a_remedy_if_full_volumes_keep_leaving_voters_from_handing_over() {
     let (old, new) = (["n0", "n1"], ["n2", "n3"]);
     let simulation = Simulation::new(0).nodes(4).tick(secs(1) / 50);
-    let simulation = simulation
-        .configure(primary_mode(HomeRequires::Majority))
-        .configure(|config| {
-            config.data_dir = Some("data".into());
-            config.set_cluster_size(2);
-        });
+    let simulation = simulation.configure(primary_mode).configure(|config| {
+        config.data_dir = Some("data".into());
+        config.set_cluster_size(2);
+    });
     simulation.run(|world| {
         for nodes in [old, new] {
             for node in nodes {

@@ -4,16 +4,18 @@ pub(crate) mod connection;
 // Other builds do not count work.
 #[cfg(debug_assertions)]
 mod cost;
+mod failovers;
 mod full_volumes;
-mod majority;
+mod mixed_cluster;
 mod pipelines;
 mod timers;
+mod without_leader;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use headcount::Config;
 use headcount::config::RespMode;
-use headcount::{Config, HomeRequires};
 use headcount_simulations::{Simulation, World, seeds};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
@@ -77,11 +79,8 @@ fn leader(world: &World) -> Option<String> {
     leader.map(|it| it.to_string())
 }
 
-fn primary_mode(requires: HomeRequires) -> impl FnOnce(&mut Config) {
-    move |config| {
-        config.resp.mode = RespMode::Primary;
-        config.home_requires = requires;
-    }
+fn primary_mode(config: &mut Config) {
+    config.resp.mode = RespMode::Primary;
 }
 
 fn rolling_restart(world: &mut World) {
@@ -97,11 +96,9 @@ fn rolling_restart(world: &mut World) {
 #[ignore = "slow"]
 fn a_rolling_restart_fails_no_command() {
     for seed in seeds(0..1) {
-        for requires in [HomeRequires::Any, HomeRequires::Majority] {
-            let errors = run(seed, 3, primary_mode(requires), rolling_restart)
-                .unwrap_or_else(|why| panic!("{why}"));
-            assert_eq!(errors, [""; 0], "seed {seed}, {requires}");
-        }
+        let errors =
+            run(seed, 3, primary_mode, rolling_restart).unwrap_or_else(|why| panic!("{why}"));
+        assert_eq!(errors, [""; 0], "seed {seed}");
     }
 }
 
@@ -162,7 +159,7 @@ fn random_fault(world: &mut World, rng: &mut SmallRng, has_disks: bool) {
 
 #[test]
 #[ignore = "slow"]
-fn with_a_majority_crashes_pauses_partitions_and_power_losses_keep_one_order() {
+fn crashes_pauses_partitions_and_power_losses_keep_one_order() {
     for seed in seeds(0..3) {
         let (nodes, has_voters, has_disks) = match seed % 6 {
             0 => (3, true, true),
@@ -173,7 +170,7 @@ fn with_a_majority_crashes_pauses_partitions_and_power_losses_keep_one_order() {
             _ => (5, false, true),
         };
         let configure = |config: &mut Config| {
-            primary_mode(HomeRequires::Majority)(config);
+            primary_mode(config);
             config.voters = NODES
                 .into_iter()
                 .filter(|_| has_voters)
@@ -195,10 +192,10 @@ fn with_a_majority_crashes_pauses_partitions_and_power_losses_keep_one_order() {
 
 #[test]
 #[ignore = "slow"]
-fn with_a_majority_a_sick_leader_is_replaced_and_one_order_is_kept() {
+fn a_sick_leader_is_replaced_and_one_order_is_kept() {
     for seed in seeds(0..1) {
         let configure = |config: &mut Config| {
-            primary_mode(HomeRequires::Majority)(config);
+            primary_mode(config);
             config.set_cluster_size(3);
             config.data_dir = Some("data".into());
         };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use headcount::{Config, HomeRequires};
+use headcount::Config;
 use headcount_simulations::{Simulation, World, seeds};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
@@ -15,12 +15,12 @@ use crate::inspect::secs;
 
 const ROUND_TRIP: Duration = Duration::from_millis(20);
 
-/// Runs a test with `majority`. It gets the names of the nodes, the leader's first.
+/// Runs a test in primary mode. It gets the names of the nodes, the leader's first.
 fn run(configure: impl FnOnce(&mut Config), test: impl FnOnce(&mut World, [&str; 3]) + Send) {
     Simulation::of(NODES)
         .tick(Duration::from_millis(1))
         .latency(Duration::from_millis(9)..Duration::from_millis(10))
-        .configure(primary_mode(HomeRequires::Majority))
+        .configure(primary_mode)
         .configure(configure)
         .run(|world| {
             world.start_all();
@@ -156,9 +156,6 @@ fn random_pipelines_give_the_results_of_single_commands() {
         let configure = |config: &mut Config| {
             // A small limit ends batches and replies early.
             config.limits.max_message_bytes = 4096;
-            if seed % 2 == 1 {
-                config.home_requires = HomeRequires::Any;
-            }
         };
         run(configure, |world, names| {
             let expected = results(world, names[0], commands.clone(), 1);

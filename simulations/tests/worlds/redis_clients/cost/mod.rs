@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use headcount::config::RespMode;
-use headcount::{HomeRequires, Presence as _, Watching as _};
+use headcount::{Presence as _, Watching as _};
 use headcount_presence::internal::visited_entries;
 use headcount_simulations::{Simulation, World};
 use tokio::time::sleep;
@@ -37,7 +37,7 @@ const REPLICATION: Duration = Duration::from_millis(6);
 
 #[test]
 fn every_command_has_a_case() {
-    simulation(RespMode::Primary, HomeRequires::Any).run(|world| {
+    simulation(RespMode::Primary).run(|world| {
         world.start_all();
         let commands = [CONSTANT, LINEAR].map(|it| it.split([';', '\n']));
         let known: BTreeSet<String> = (commands.into_iter().flatten())
@@ -55,25 +55,13 @@ fn every_command_has_a_case() {
 #[test]
 #[ignore = "slow"]
 fn no_cheap_command_grows_in_local_mode() {
-    check(RespMode::Local, HomeRequires::Any);
-}
-
-#[test]
-#[ignore = "slow"]
-fn no_cheap_command_grows_in_local_mode_with_a_majority() {
-    check(RespMode::Local, HomeRequires::Majority);
+    check(RespMode::Local);
 }
 
 #[test]
 #[ignore = "slow"]
 fn no_cheap_command_grows_in_primary_mode() {
-    check(RespMode::Primary, HomeRequires::Any);
-}
-
-#[test]
-#[ignore = "slow"]
-fn no_cheap_command_grows_in_primary_mode_with_a_majority() {
-    check(RespMode::Primary, HomeRequires::Majority);
+    check(RespMode::Primary);
 }
 
 #[test]
@@ -92,24 +80,23 @@ fn the_rust_api_reads_the_tail_of_a_list_without_passing_its_head() {
     });
 }
 
-fn simulation(mode: RespMode, requires: HomeRequires) -> Simulation {
+fn simulation(mode: RespMode) -> Simulation {
     Simulation::of(NODES)
         .tick(Duration::from_millis(1))
         .latency(Duration::from_millis(1)..Duration::from_millis(2))
         .configure(|config| {
             config.resp.listen = Some("127.0.0.1:6379".to_owned());
             config.resp.mode = mode;
-            config.home_requires = requires;
             config.set_cluster_size(NODES.len());
         })
 }
 
 /// The linear commands must grow, which shows that work is counted.
-fn check(mode: RespMode, requires: HomeRequires) {
+fn check(mode: RespMode) {
     let linear = expand(LINEAR);
     let cases = [expand(CONSTANT), linear.clone()].concat();
     let [small, large] = [SMALL, LARGE].map(|size| {
-        simulation(mode, requires).run(|world| {
+        simulation(mode).run(|world| {
             world.start_all();
             world.run_for(Duration::from_secs(2));
             let _owner = fill(world, size);

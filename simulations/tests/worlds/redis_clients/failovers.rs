@@ -1,8 +1,8 @@
-//! Faults that `majority` must survive, each scripted so that it happens for every seed.
+//! Faults that primary mode must survive, each scripted so that it happens for every seed.
 
 use std::time::Duration;
 
-use headcount::{Config, HomeRequires};
+use headcount::Config;
 use headcount_simulations::{Simulation, World};
 use runtime_harness::linearizability::client::send_once;
 
@@ -13,7 +13,7 @@ fn simulation(names: &[&str], change: impl FnOnce(&mut Config)) -> Simulation {
     Simulation::of(names.iter().copied())
         .tick(Duration::from_millis(2))
         .latency(Duration::from_millis(1)..Duration::from_millis(3))
-        .configure(primary_mode(HomeRequires::Majority))
+        .configure(primary_mode)
         .configure(change)
 }
 
