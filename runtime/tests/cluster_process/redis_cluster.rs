@@ -10,7 +10,8 @@ use crate::wait::blocking_until;
 use crate::wire::Client;
 
 pub(crate) const PRIMARY: &str = "resp.mode = 'primary'";
-pub(crate) const MAJORITY: &str = "resp.mode = 'primary'\nhome_requires = 'majority'";
+/// As in the recipes. Unlike automatic voters, these are awaited after they have been killed.
+pub(crate) const FIXED_VOTERS: &str = "resp.mode = 'primary'\nvoters = ['a', 'b', 'c']";
 
 pub(crate) struct Server {
     pub(crate) node: Node,

@@ -1,10 +1,10 @@
-//! Atomic commands on real nodes, without faults and when the home node crashes.
+//! Atomic commands on real nodes, without faults and when the leader crashes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use headcount::presence::TryAgain;
-use headcount::{Error, HomeRequires, LocalPresence, Node, NodeBuilder, Presence};
+use headcount::{Error, LocalPresence, Node, NodeBuilder, Presence};
 
 use crate::nodes::{TIMEOUT, builder, config, join};
 use crate::wait::until;
@@ -110,8 +110,10 @@ async fn ids_from_an_atomic_counter_are_unique() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_blocked_pop_receives_a_remote_push_and_survives_its_home_node() {
-    let [a, b, c] = three_nodes(builder).await;
+async fn a_blocked_pop_receives_a_remote_push_and_survives_the_leader() {
+    let [leader, a, b] = three_nodes(builder).await;
+    assert_eq!(a.presence().set_nx("elected", "1").await, Ok(true));
+    assert_eq!(a.leader(), Some(leader.me().node));
     let waiting: Vec<_> = (0..8)
         .map(|queue| {
             let presence = b.presence();
@@ -126,7 +128,7 @@ async fn a_blocked_pop_receives_a_remote_push_and_survives_its_home_node() {
         b.presence().blpop("empty", Duration::from_millis(50)).await,
         Ok(None)
     );
-    c.kill(); // the home of some of them
+    leader.kill();
     for queue in 0..8 {
         a.presence()
             .lpush(format!("r{queue}"), queue.to_string())
@@ -143,10 +145,10 @@ async fn a_blocked_pop_receives_a_remote_push_and_survives_its_home_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_is_refused_without_the_required_majority() {
+async fn a_lock_is_refused_without_most_of_the_named_voters() {
     let [a, b, c] = three_nodes(|name| {
         let mut config = config(name);
-        config.home_requires = HomeRequires::Majority;
+        config.voters = ["a", "b", "c"].map(String::from).into();
         // The refusal comes when this wait ends.
         config.limits.home_wait = Duration::from_secs(10);
         config.into()
@@ -159,9 +161,7 @@ async fn a_lock_is_refused_without_the_required_majority() {
     c.kill();
     until("the missing majority is reported", async || {
         match a.presence().set_nx("other", "a").await {
-            Err(Error::TryAgain(TryAgain::NoMajority {
-                up: 1, known: 3, ..
-            })) => return true,
+            Err(Error::TryAgain(TryAgain::NoVoters { up: 1, voters: 3 })) => return true,
             Ok(true) | Err(_) => {}
             Ok(false) => panic!("nobody else can have it"),
         }
@@ -172,31 +172,34 @@ async fn a_lock_is_refused_without_the_required_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_by_a_home_with_lower_limits_names_the_node_and_the_limit() {
+async fn a_refusal_by_a_leader_with_lower_limits_names_the_node_and_the_limit() {
     let mut config = config("small");
     config.limits.max_value_bytes = 4;
     let small = join(config, []).await;
     let large = join(builder("large"), [&small]).await;
     let presence = large.presence();
-    for n in 0.. {
-        // Each node is the home of some of these keys.
-        match retry(|| presence.set_nx(format!("lock-{n}"), "too large there")).await {
-            Ok(set) => assert!(set),
-            Err(Error::RefusedByHome { home, reason }) => {
-                assert!(
-                    home == "small" && reason.contains("max_value_bytes"),
-                    "{home}: {reason}"
-                );
-                assert_eq!(presence.exists(format!("lock-{n}")).await, Ok(0));
-                return;
-            }
-            Err(error) => panic!("{error}"),
-        }
-    }
+    let refusal = retry(|| presence.set_nx("lock", "too large there")).await;
+    assert!(
+        matches!(&refusal, Err(Error::RefusedByHome { home, reason })
+            if home == "small" && reason.contains("max_value_bytes")),
+        "{refusal:?}"
+    );
+    assert_eq!(presence.exists("lock").await, Ok(0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_survivor_of_two_kills_keeps_a_lock_and_grants_another() {
+    let [a, b, c] = three_nodes(builder).await;
+    let presence = c.presence();
+    assert!(retry_ok(|| presence.set_nx("lock", "c")).await);
+    a.kill();
+    b.kill();
+    assert!(!retry_ok(|| presence.set_nx("lock", "again")).await);
+    assert!(retry_ok(|| presence.set_nx("other", "c")).await);
 }
 
 #[tokio::test]
-async fn a_presence_without_a_cluster_is_its_own_home() {
+async fn a_presence_without_a_cluster_executes_its_own_commands() {
     let presence = LocalPresence::new();
     assert_eq!(presence.set_nx("lock", "me").await, Ok(true));
     assert_eq!(presence.set_nx("lock", "you").await, Ok(false));

@@ -129,7 +129,6 @@ fn players_chat_and_score() {
     let update = ticks(|| friends.try_recv().ok().filter(|it| it.count > 0));
     assert_eq!(update.arrived, ["alice"]);
 
-    // Several keys, so that some have their home on another node.
     for topic in 0..16 {
         let mut chat = finish(call!(b.presence().history(topic).subscribe(None))).unwrap();
         let id = finish(call!(a.presence().history(topic).publish("hi"))).unwrap();

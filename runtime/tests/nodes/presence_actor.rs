@@ -47,7 +47,7 @@ async fn messages_start_in_the_order_of_their_arrival() {
 #[tokio::test]
 async fn atomic_commands_complete_beside_a_blocked_pop() {
     let nodes = nodes::<2>(Limits::default()).await;
-    // The keys' home node is remote for one of the two.
+    // The leader is remote for one of the two.
     for node in &nodes {
         let actor = node.presence_actor();
         let pop = actor.send(command("BLPOP jobs 0"));

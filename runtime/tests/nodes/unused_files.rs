@@ -5,7 +5,6 @@ use std::path::Path;
 
 use cluster_harness::ports::free_port;
 use futures::future::join_all;
-use headcount::config::HomeRequires;
 use headcount::{Node, NodeBuilder, Presence as _};
 
 use crate::nodes::{self, TIMEOUT, join, start};
@@ -13,12 +12,6 @@ use crate::wait::until;
 
 fn builder(name: &str, directory: &Path) -> NodeBuilder {
     nodes::builder(name).data_dir(directory)
-}
-
-fn voter(name: &str, directory: &Path) -> NodeBuilder {
-    let mut config = nodes::config(name);
-    config.home_requires = HomeRequires::Majority;
-    NodeBuilder::from(config).data_dir(directory)
 }
 
 /// Starts nodes with one seed list, and waits until all are ready.
@@ -116,7 +109,7 @@ async fn a_voter_with_a_new_name_has_the_results_that_only_the_raft_log_had() {
     let directory = tempfile::tempdir().unwrap();
     for run in 1..=3 {
         let name = format!("host-{run}");
-        let node = start(voter(&name, directory.path())).await;
+        let node = start(builder(&name, directory.path())).await;
         let data = directory.path().join(name).join("data");
         let previous_log = directory.path().join(format!("host-{}/consensus", run - 1));
         assert!(!previous_log.exists());
@@ -135,7 +128,7 @@ async fn voters_that_all_have_new_names_elect_a_leader() {
     let directories = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let paths = directories.each_ref().map(tempfile::TempDir::path);
     for run in 1..=2 {
-        let builders = (0..3).map(|index| voter(&format!("run-{run}-{index}"), paths[index]));
+        let builders = (0..3).map(|index| builder(&format!("run-{run}-{index}"), paths[index]));
         let nodes = start_together(builders.collect()).await;
         assert_eq!(nodes[2].presence().atomic().incr("runs").await, Ok(run));
         nodes[2].save(3, TIMEOUT).await.unwrap();

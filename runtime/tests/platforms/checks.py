@@ -50,7 +50,6 @@ class Checks(unittest.TestCase):
             "seeds": ",".join(addresses.values()),
             "cluster_size": "3",
             "voters": "a,b,c",
-            "home_requires": "majority",
             "resp_mode": "primary",
             "data_dir": "data",
         }

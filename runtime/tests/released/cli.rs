@@ -56,7 +56,7 @@ fn failures_exit_with_1_and_wrong_usage_with_2() {
 #[macro_harness::needs_redis]
 #[tokio::test]
 async fn an_import_takes_its_flags_and_exits_with_1_when_a_key_could_not_be_taken() {
-    let (file, server, node) = (settings(), crate::server::Server::start().await, Plan::new("a").start());
+    let (file, server, node) = (settings(), crate::server::Server::start().await, Plan::new("a").flags(&["--home-requires", "any"]).start());
     for command in [&["SET", "room:1", "castle"][..], &["ZADD", "ranks", "1", "alice"]] {
         server.other(command).await;
     }

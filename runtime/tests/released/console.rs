@@ -44,7 +44,7 @@ fn a_full_node_answers_oom_and_removes_all_the_same() {
 
 #[test]
 fn without_a_majority_a_key_s_home_answers_tryagain() {
-    let mut nodes = plans(["a", "b"]).map(|plan| plan.flags(&["--home-requires", "majority"]).spawn());
+    let mut nodes = plans(["a", "b"]).map(|plan| plan.flags(&["--home-requires", "majority", "--voters", "a,b"]).spawn());
     for node in &mut nodes {
         node.ready();
     }

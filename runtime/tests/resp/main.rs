@@ -61,7 +61,7 @@ fn connect(node: &Node) -> Client {
     Client::connect(node.resp_address().unwrap())
 }
 
-/// Waits until a node's view of the home nodes has this many others.
+/// Waits until a node knows the Redis ports of this many others.
 fn until_in_view(node: &Node, peers: usize) {
     let shared = node.presence().shared().clone();
     until("the peers are in the view", || {

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
+use headcount::Presence as _;
 use headcount::config::RespMode;
-use headcount::{HomeRequires, Presence as _};
 
 use super::*;
 
@@ -27,7 +27,7 @@ pub(super) fn cluster_with(change: impl Fn(&mut Config)) -> [Node; 3] {
     nodes
 }
 
-fn cluster() -> [Node; 3] {
+pub(super) fn cluster() -> [Node; 3] {
     cluster_with(|_| {})
 }
 
@@ -45,14 +45,12 @@ fn master_port(node: &Node) -> String {
 
 #[test]
 fn clients_at_different_nodes_see_one_order() {
-    for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        let nodes = cluster_with(|config| config.home_requires = requires);
-        let mut clients = nodes.each_ref().map(connect);
-        for round in 0..60 {
-            assert_eq!(clients[round % 3].call(&format!("SET k {round}")), "+OK");
-            assert_eq!(clients[(round + 1) % 3].call("DEL k"), ":1");
-            assert_eq!(clients[(round + 2) % 3].call("EXISTS k"), ":0");
-        }
+    let nodes = cluster();
+    let mut clients = nodes.each_ref().map(connect);
+    for round in 0..60 {
+        assert_eq!(clients[round % 3].call(&format!("SET k {round}")), "+OK");
+        assert_eq!(clients[(round + 1) % 3].call("DEL k"), ":1");
+        assert_eq!(clients[(round + 2) % 3].call("EXISTS k"), ":0");
     }
 }
 
@@ -76,14 +74,12 @@ fn a_forwarded_pipeline_keeps_its_order_around_local_commands() {
 
 #[test]
 fn each_command_of_a_pipeline_of_large_writes_is_executed_once() {
-    for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        let nodes = cluster_with(|config| config.home_requires = requires);
-        for (node, key) in nodes.iter().zip(["own", "forwarded"]) {
-            let mut client = connect(node);
-            client.send(format!("BITFIELD {key} INCRBY u8 3200000 1\r\n").repeat(10));
-            for count in 1..=10 {
-                assert_eq!(client.read_reply(), format!("*[:{count}]"));
-            }
+    let nodes = cluster();
+    for (node, key) in nodes.iter().zip(["own", "forwarded"]) {
+        let mut client = connect(node);
+        client.send(format!("BITFIELD {key} INCRBY u8 3200000 1\r\n").repeat(10));
+        for count in 1..=10 {
+            assert_eq!(client.read_reply(), format!("*[:{count}]"));
         }
     }
 }

@@ -336,9 +336,10 @@ fn a_node_refused_by_another_cluster_reports_why() {
 
 #[test]
 fn a_node_with_a_weaker_home_requires_is_refused_with_the_reason() {
-    let a = Plan::new("a").flags(&["--home-requires", "majority"]);
+    let a = Plan::new("a");
     let mut first = a.start();
-    let mut second = Plan::new("b").seeds([&a]).spawn();
+    let b = Plan::new("b").flags(&["--home-requires", "any"]);
+    let mut second = b.seeds([&a]).spawn();
     assert_eq!(second.exit().code(), Some(1));
     let error = second.error();
     assert!(

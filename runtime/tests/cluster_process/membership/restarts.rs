@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures::future::join_all;
-use headcount::{Emitter, HomeRequires, Presence, RemoteConsole, SocketEvent};
+use headcount::{Emitter, Presence, RemoteConsole, SocketEvent};
 use rustix::process::Signal;
 
 use crate::process::{Node, Plan, plans};
@@ -20,13 +20,8 @@ enum Timers {
     Default,
 }
 
-async fn rolling_restart(requires: HomeRequires, restarts: usize, timers: Timers) {
-    let flags = [
-        "--cluster-size",
-        "5",
-        "--home-requires",
-        &requires.to_string(),
-    ];
+async fn rolling_restart(restarts: usize, timers: Timers) {
+    let flags = ["--cluster-size", "5"];
     let plans = plans(["a", "b", "c", "d", "e"]);
     let (plans, game) = match timers {
         Timers::Long => (plans, runtime_harness::nodes::builder("game")),
@@ -41,7 +36,7 @@ async fn rolling_restart(requires: HomeRequires, restarts: usize, timers: Timers
     }
     let addresses = nodes.each_ref().map(|node| node.address().to_owned());
     let game = game.cluster("test").seeds(&addresses);
-    let game = game.home_requires(requires).start().await.unwrap();
+    let game = game.start().await.unwrap();
     game.ready().await.unwrap();
     let mut socket = game
         .rooms("/")
@@ -89,7 +84,7 @@ async fn rolling_restart(requires: HomeRequires, restarts: usize, timers: Timers
         for turn in turns() {
             let reached = emitter.to("alice").broadcast(turn.to_string()).await;
             let node = emitter.node();
-            assert_eq!(reached, Ok(1), "{requires}: packet {turn} through {node:?}");
+            assert_eq!(reached, Ok(1), "packet {turn} through {node:?}");
             let received = socket.recv().await;
             assert!(
                 matches!(&received, Some(SocketEvent::Packet(it)) if it.payload == turn.to_string()),
@@ -115,13 +110,11 @@ async fn rolling_restart(requires: HomeRequires, restarts: usize, timers: Timers
 
 #[tokio::test]
 async fn no_call_fails_while_each_node_is_restarted() {
-    rolling_restart(HomeRequires::Any, 5, Timers::Long).await;
-    rolling_restart(HomeRequires::Majority, 5, Timers::Long).await;
+    rolling_restart(5, Timers::Long).await;
 }
 
 #[tokio::test]
 #[ignore = "takes minutes; ./test --long runs it"]
 async fn no_call_fails_during_a_hundred_rolling_restarts() {
-    rolling_restart(HomeRequires::Any, 250, Timers::Default).await;
-    rolling_restart(HomeRequires::Majority, 250, Timers::Default).await;
+    rolling_restart(250, Timers::Default).await;
 }

@@ -6,12 +6,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::redis_cluster::{MAJORITY, PRIMARY, servers};
+use crate::redis_cluster::{FIXED_VOTERS, PRIMARY, servers};
 use crate::wait::blocking_until;
 
 #[test]
 fn a_node_without_a_majority_sends_its_clients_elsewhere_until_it_has_one() {
-    let settings = format!("{MAJORITY}\ndetection_time = '3s'");
+    let settings = format!("{PRIMARY}\ndetection_time = '3s'");
     let [a, b, c] = servers([&*settings; 3]);
     a.until_diagnosed("no problems");
     let [mut owner, mut subscriber] = [a.connect(), a.connect()];
@@ -39,7 +39,7 @@ fn a_node_without_a_majority_sends_its_clients_elsewhere_until_it_has_one() {
 
 #[test]
 fn doctor_reports_a_recovery_from_the_loss_of_most_voters_state() {
-    let [a, mut b, mut c] = servers([MAJORITY; 3]);
+    let [a, mut b, mut c] = servers([FIXED_VOTERS; 3]);
     let doctor = format!("doctor {}", a.node.address());
     let is_reported = || a.try_tool(&doctor).1.contains("results may have repeated");
     a.until_diagnosed("no problems");
@@ -55,10 +55,7 @@ fn doctor_reports_a_recovery_from_the_loss_of_most_voters_state() {
 
 #[test]
 fn a_node_whose_voters_may_wait_for_it_is_ready() {
-    let mut a = crate::redis_cluster::Server::spawn(
-        crate::process::Plan::new("a"),
-        &format!("{MAJORITY}\nvoters = ['a', 'b', 'c']"),
-    );
+    let mut a = crate::redis_cluster::Server::spawn(crate::process::Plan::new("a"), FIXED_VOTERS);
     a.node.ready();
     a.until_metric("headcount_serving 0");
     assert_eq!(a.get("/ready").0, 200);
@@ -123,10 +120,7 @@ fn ask_uses_a_configuration_file_and_doctor_checks_it() {
             "listen = '192.0.2.1:7946'",
             "PROBLEM  there is no cluster key",
         ),
-        (
-            "home_requires = 'majority'\ncluster_size = 2",
-            "Use three nodes",
-        ),
+        ("cluster_size = 2", "Use three nodes"),
         (
             "resp = { listen = '127.0.0.1:1', acl_file = 'missing' }",
             "resp.acl_file",

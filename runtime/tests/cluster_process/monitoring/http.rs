@@ -162,13 +162,13 @@ fn metrics_include_resident_memory_and_with_a_data_dir_free_disk_space() {
 #[test]
 fn the_overview_reports_that_no_majority_votes_although_the_node_is_ready() {
     let address = free_address();
-    let majority = ["--home-requires", "majority", "--voters", "a,b"];
-    let first = Plan::new("a").flags(&majority);
+    let voters = ["--voters", "a,b"];
+    let first = Plan::new("a").flags(&voters);
     let mut a = first.clone().flags(&["--http", &address]).start();
     assert!(a.ask("ATOMIC INCR n")[0].contains("TRYAGAIN"));
     assert_eq!(json(&address, "/overview")["lacks_majority"], true);
     assert_eq!(get(&address, "/ready", "").0, 200);
-    let _b = Plan::new("b").flags(&majority).seeds([&first]).start();
+    let _b = Plan::new("b").flags(&voters).seeds([&first]).start();
     a.eventually_shows("ATOMIC INCRBY n 0", &["(integer) 0"]);
     assert_eq!(json(&address, "/overview")["lacks_majority"], false);
 }
@@ -176,8 +176,8 @@ fn the_overview_reports_that_no_majority_votes_although_the_node_is_ready() {
 #[test]
 fn the_findings_of_doctor_and_the_name_of_the_cluster_are_served() {
     let address = free_address();
-    let majority = ["--home-requires", "majority", "--voters", "a,b"];
-    let plan = Plan::new("a").cluster("staging").flags(&majority);
+    let voters = ["--voters", "a,b"];
+    let plan = Plan::new("a").cluster("staging").flags(&voters);
     let _a = plan.flags(&["--http", &address]).start();
     assert_eq!(json(&address, "/overview")["cluster"], "staging");
     blocking_until("doctor names the remedy", || {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::monitoring::http::get;
 use crate::process::free_address;
-use crate::redis_cluster::{MAJORITY, PRIMARY, Server, servers};
+use crate::redis_cluster::{PRIMARY, Server, servers};
 use crate::wait::{blocking_until, until};
 
 const COMMANDS: &str = "headcount_resp_command_duration_seconds_count";
@@ -31,7 +31,7 @@ fn count_slow(server: &Server, commands: u64, send: impl FnOnce()) -> u64 {
 
 #[test]
 fn each_command_is_timed_once_on_its_clients_node() {
-    for settings in ["", PRIMARY, MAJORITY] {
+    for settings in ["", PRIMARY] {
         let [a, b] = servers([settings; 2]);
         for (near, far) in [(&a, &b), (&b, &a)] {
             let send = || {
@@ -46,7 +46,7 @@ fn each_command_is_timed_once_on_its_clients_node() {
 
 #[test]
 fn latency_includes_waiting_for_a_majority_or_a_disk() {
-    let settings = format!("{MAJORITY}\nvoters = ['a', 'b']");
+    let settings = format!("{PRIMARY}\nvoters = ['a', 'b']");
     let [a, b] = servers([&*settings; 2]);
     for (near, far, command) in [
         (&a, &b, "INCR n"),

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::monitoring::http::{get, send};
 use crate::process::{Plan, free_address};
-use crate::redis_cluster::{MAJORITY, Server, servers};
+use crate::redis_cluster::{PRIMARY, Server, servers};
 use crate::wait::blocking_until;
 use crate::wire::{Client, encode_command};
 
@@ -46,7 +46,7 @@ fn track(client: &mut Client, topic: &[u8], key: &[u8], meta: &[u8]) {
 
 #[test]
 fn sessions_are_counted_by_node_and_only_listing_them_builds_the_index() {
-    for settings in ["", MAJORITY] {
+    for settings in ["", PRIMARY] {
         let [mut a, b] = servers([settings; 2]);
         let mut client = b.connect();
         a.node.ask("TRACK lobby alice here");

@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::process::patient_program;
-use crate::redis_cluster::{MAJORITY, PRIMARY, Server, servers};
+use crate::redis_cluster::{FIXED_VOTERS, PRIMARY, Server, servers};
 use crate::wire::Client;
 
 /// Writes, and a read of each one's key.
@@ -125,7 +125,7 @@ fn a_truncated_or_corrupt_backup_is_refused() {
 
 #[test]
 fn a_node_that_was_off_during_a_restore_cannot_undo_it() {
-    let [a, mut b, mut c] = servers([MAJORITY; 3]);
+    let [a, mut b, mut c] = servers([PRIMARY; 3]);
     let expected = fill(&a);
     a.tool_succeeds("backup copy", "8 keys");
     a.call("FLUSHALL");
@@ -183,20 +183,18 @@ fn tools_do_no_harm_through_a_waiting_node() {
 
 #[test]
 fn a_restore_through_one_node_of_three_needs_force() {
-    for (mode, reason) in [(MAJORITY, "have no leader"), (PRIMARY, "only 1 of 3")] {
-        let [a, mut b, mut c] = servers([mode; 3]);
-        a.call("SET motd hello");
-        a.tool_succeeds("backup copy", "1 key and");
-        a.call("DEL motd");
-        b.crash();
-        c.crash();
-        a.until_metric("headcount_links 0");
-        a.tool_fails(&format!("restore copy {IMPATIENT}"), reason);
-        a.tool_succeeds(
-            &format!("restore copy --force {IMPATIENT}"),
-            "restored 1 key and",
-        );
-    }
+    let [a, mut b, mut c] = servers([FIXED_VOTERS; 3]);
+    a.call("SET motd hello");
+    a.tool_succeeds("backup copy", "1 key and");
+    a.call("DEL motd");
+    b.crash();
+    c.crash();
+    a.until_metric("headcount_links 0");
+    a.tool_fails(&format!("restore copy {IMPATIENT}"), "have no leader");
+    a.tool_succeeds(
+        &format!("restore copy --force {IMPATIENT}"),
+        "restored 1 key and",
+    );
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::membership::faults::EXIT_DETECTED;
-use crate::operations::voters::{assert_next_ticket, wait_for_voters, with_majority};
+use crate::operations::voters::{assert_next_ticket, wait_for_voters, with_disk};
 use crate::process::{Node, Plan, plans, state_of};
 
 /// A plan with the default timers, which the nodes of another build have too.
@@ -278,7 +278,7 @@ fn a_rolling_upgrade_with_a_majority_fails_no_command() {
         let directory = tempfile::tempdir().unwrap();
         let plans = plans(["a", "b", "c"])
             .map(Plan::default_timers)
-            .map(|it| with_majority(it, directory.path()).flags(voters));
+            .map(|it| with_disk(it, directory.path()).flags(voters));
         let mut nodes = plans.clone().map(|it| it.binary(previous_binary()).spawn());
         for node in &mut nodes {
             node.ready();
@@ -317,7 +317,7 @@ fn a_rollback_keeps_what_the_new_version_has_written() {
     for is_rolling in [true, false] {
         let directory = tempfile::tempdir().unwrap();
         let plans = plans(["a", "b", "c"]).map(Plan::default_timers).map(|it| {
-            let plan = with_majority(it, directory.path());
+            let plan = with_disk(it, directory.path());
             plan.flags(&["--voters", "a,b,c"]).flags(&redis)
         });
         let previous = plans.clone().map(|it| it.binary(previous_binary()));

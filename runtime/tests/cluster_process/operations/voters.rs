@@ -1,4 +1,4 @@
-//! Operations on the voters of a cluster with `majority`.
+//! Operations on the voters of a cluster.
 
 use std::path::Path;
 
@@ -9,8 +9,8 @@ use crate::wait::blocking_until;
 
 const OPERATIONS: &str = include_str!("../../../../docs/guides/operate/operations.md");
 
-pub(crate) fn with_majority(plan: Plan, directory: &Path) -> Plan {
-    plan.flags(&["--home-requires", "majority", "--cluster-size", "3"])
+pub(crate) fn with_disk(plan: Plan, directory: &Path) -> Plan {
+    plan.flags(&["--cluster-size", "3"])
         .flags(&["--data-dir", directory.to_str().unwrap()])
 }
 
@@ -82,10 +82,12 @@ fn named_voters_move_to_other_machines_as_the_manual_says_without_a_failed_comma
     }
 }
 
-#[test]
-fn the_commands_that_doctor_prints_end_the_loss_of_the_majority() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut nodes = plans(["a", "b", "c"]).map(|it| with_majority(it, directory.path()).spawn());
+/// Kills two of three voters, whose files the third cannot read. Returns it with its last ticket.
+fn survivor_without_a_majority(directory: &Path) -> (Node, u64) {
+    let mut nodes = plans(["a", "b", "c"]).map(|plan| {
+        let own = directory.join(&plan.name);
+        with_disk(plan, &own).spawn()
+    });
     for node in &mut nodes {
         node.ready();
         wait_for_voters(node);
@@ -93,9 +95,45 @@ fn the_commands_that_doctor_prints_end_the_loss_of_the_majority() {
     let [mut a, b, c] = nodes;
     let mut ticket = 0;
     assert_next_ticket(&mut a, &mut ticket);
+    // Otherwise the second could remove the first from the voters.
+    c.pause();
     b.kill();
     c.kill();
-    a.logs("no majority: at most half");
+    a.logs("no majority");
+    a.eventually("MEMBERS", "the others are not up", |lines| {
+        lines.iter().filter(|it| it.contains(" up ")).count() == 1
+    });
+    (a, ticket)
+}
+
+#[test]
+fn the_command_that_the_error_prints_ends_the_loss_of_the_majority() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut a, mut ticket) = survivor_without_a_majority(directory.path());
+    let error = a.ask("ATOMIC INCR ticket");
+    assert!(error[0].contains("FORGET b c"), "{error:?}");
+    assert_eq!(a.ask("FORGET b c"), ["OK"]);
+    assert_next_ticket(&mut a, &mut ticket);
+}
+
+#[test]
+fn forget_removes_the_nodes_that_it_can_and_reports_the_others() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut a, mut ticket) = survivor_without_a_majority(directory.path());
+    let reply = &a.ask("FORGET a b x c b")[0];
+    let parts = [
+        "(error) ERR cannot forget a: it is up",
+        "; cannot forget x: no node",
+    ];
+    assert!(parts.iter().all(|it| reply.contains(it)), "{reply}");
+    assert!(reply.ends_with("; forgot only b c"), "{reply}");
+    assert_next_ticket(&mut a, &mut ticket);
+}
+
+#[test]
+fn the_commands_that_doctor_prints_end_the_loss_of_the_majority() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut a, mut ticket) = survivor_without_a_majority(directory.path());
     let run = |line: &str| {
         patient_program()
             .env("HEADCOUNT_CLUSTER", "test")
@@ -109,7 +147,7 @@ fn the_commands_that_doctor_prints_end_the_loss_of_the_majority() {
         .filter_map(|it| it.strip_prefix("headcount "))
         .filter(|it| it.starts_with("ask"))
         .collect();
-    assert_eq!(commands.len(), 2, "{report}");
+    assert!(!commands.is_empty(), "{report}");
     for command in commands {
         assert!(run(command).status.success(), "{command}");
     }

@@ -24,7 +24,7 @@ use crate::reply::NormalisedReply;
 use crate::runner;
 use crate::sequence::{Step, sequences};
 
-/// A node, and another that is the home of about half of the keys.
+/// A follower, and then its leader.
 fn two_nodes() -> [Node; 2] {
     let start = |name: &str, seed: Option<&Node>| {
         let builder = nodes::builder(name).seeds(seed.map(|seed| seed.me().addr.to_string()));

@@ -100,7 +100,7 @@ fn without_tree_sizes(line: &str, mut reply: Frame) -> Frame {
 #[test]
 fn streams_reply_like_redis_in_resp2_and_resp3() {
     let (redis, nodes) = (Redis::start(), two_nodes());
-    // One of the two nodes is a key's home node, and the other calls it.
+    // One of the two nodes is the leader, and the other calls it.
     let pairs = [(0, "2"), (1, "3")].map(|(at, protocol)| clients(&nodes[at], &redis, protocol));
     for pair in pairs {
         let outcome = runner(100).run(&stream_sequences(), |lines| {

@@ -1,4 +1,4 @@
-//! Pipelined counters in local mode, which wait for their home nodes together.
+//! Pipelined counters in local mode, which wait for the leader together.
 
 use super::*;
 
@@ -30,7 +30,7 @@ fn a_pipeline_gets_the_replies_that_a_single_node_gives() {
     let [expected, actual] = [&alone, &nodes[0]].map(|node| {
         let mut client = connect(node);
         let mut replies = pipeline(&mut client, &commands);
-        // A home node words its errors differently.
+        // The leader words its errors differently.
         let errors = replies.iter_mut().filter(|reply| reply.starts_with('-'));
         errors.for_each(|reply| reply.truncate(4));
         let stats = client.call("INFO commandstats");

@@ -42,7 +42,7 @@ fn the_setting_applies_to_all_nodes_and_each_event_is_published_once() {
             });
             client.call("SELECT 4");
         }
-        // Some of the keys have their home on the other node.
+        // One of the nodes calls the other, which is the leader.
         for n in 0..16 {
             let script = format!(
                 "INCR c{n} -> :1\nSETNX c{n} 5 -> :0\nSADD s{n} a -> :1\nRPUSH l{n} a -> :1"

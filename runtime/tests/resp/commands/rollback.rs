@@ -150,6 +150,9 @@ fn a_pop_with_a_count_takes_no_more_than_its_reply_can_deliver() {
 
 #[cfg(feature = "lua")]
 mod scripts {
+    use futures::{FutureExt as _, StreamExt as _};
+    use headcount::Watching as _;
+
     use super::*;
 
     fn eval(client: &mut Client, script: &str) -> String {
@@ -217,7 +220,7 @@ mod scripts {
             config.resp.script_timeout = timeout;
             config.limits.max_message_bytes = 1 << 20;
         });
-        let (mut client, mut subscriber, mut watcher) = (connect(&b), connect(&b), connect(&a));
+        let (mut client, mut subscriber) = (connect(&b), connect(&b));
         let members: Vec<String> = (0..100).map(|n| format!("{n} p{n}")).collect();
         client.call(&format!("ZADD top {}", members.join(" ")));
         client.call("RPUSH jobs 1 2 3");
@@ -226,7 +229,7 @@ mod scripts {
         client.call("CONFIG SET notify-keyspace-events KA");
         subscriber.call("PSUBSCRIBE *");
         until_subscriptions_are_known([&a, &b]);
-        watcher.call("WATCH jobs top");
+        let watches = ["jobs", "top"].map(|key| block_on(a.presence().watch(key)).unwrap());
         let writes = "redis.call('LPOP', 'jobs') redis.call('PUBLISH', 'news', 'x')
             redis.call('ZADD', 'top', -1, 'new') redis.call('ZREM', 'top', 'p0')
             assert(redis.call('ZRANGE', 'top', 0, 0)[1] == 'new')";
@@ -239,7 +242,10 @@ mod scripts {
             assert_replies(&mut client, "LLEN jobs -> :3\nEXISTS log -> :0");
             assert_eq!(client.call("ZRANGE top 0 0"), lowest);
         }
-        assert!(transaction(&mut watcher, &["PUBLISH end x"]).contains(":1"));
+        for mut watch in watches {
+            assert!(watch.next().now_or_never().is_none());
+        }
+        assert!(transaction(&mut connect(&a), &["PUBLISH end x"]).contains(":1"));
         assert!(subscriber.read_reply().contains("end"));
         assert_replies(
             &mut client,
@@ -265,7 +271,7 @@ mod scripts {
         let [_a, b] = two_nodes(|_| {});
         let mut client = connect(&b);
         let fill = "for i = 1, 2000 do redis.call('ZADD', 'delayed', 0, i .. ('x'):rep(10000)) end";
-        eval(&mut client, fill);
+        assert_eq!(eval(&mut client, fill), "$-1");
         let migrate = "local jobs = redis.call('ZRANGEBYSCORE', 'delayed', '-inf', 1)
             redis.call('ZREMRANGEBYRANK', 'delayed', 0, #jobs - 1)
             for i = 1, #jobs, 100 do redis.call('RPUSH', 'ready', unpack(jobs, i, i + 99)) end

@@ -2,7 +2,6 @@
 
 use headcount::config::RespMode;
 use headcount::{Error, Presence as _};
-use headcount_presence::InspectLimits;
 
 use super::*;
 
@@ -179,21 +178,14 @@ fn follow(mut client: Client, key: &str, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn readers_skip_no_entry_while_a_home_node_leaves() {
+fn readers_skip_no_entry_while_the_leader_leaves() {
     const ENTRIES: usize = 60;
-    let [a, b, c] = three_nodes();
+    let [leader, a, b] = three_nodes();
     until_in_view(&a, 2);
-    let is_at_c = |key: &String| {
-        let limits = InspectLimits { items: 0, bytes: 0 };
-        let presence = a.presence();
-        connect(&a).call(&format!("SET {key} 1"));
-        let info = presence
-            .shared()
-            .read(|state, now| state.inspect(key.as_bytes(), limits, now));
-        connect(&a).call(&format!("DEL {key}"));
-        info.unwrap().home == Some(c.me().node)
-    };
-    let key = &(0..1000).map(|n| format!("s{n}")).find(is_at_c).unwrap();
+    until("the oldest node leads", || {
+        a.leader() == Some(leader.me().node)
+    });
+    let key = "stream";
     let append = |client: &mut Client| {
         let reply = client.call(&format!("XADD {key} * f v"));
         reply.trim_matches('"').to_owned()
@@ -206,7 +198,7 @@ fn readers_skip_no_entry_while_a_home_node_leaves() {
             let client = connect(node);
             scope.spawn(move || follow(client, key, ENTRIES))
         });
-        let leaving = scope.spawn(|| block_on(c.leave()));
+        let leaving = scope.spawn(|| block_on(leader.leave()));
         ids.extend((1..ENTRIES / 2).map(|n| append(&mut writers[n % 2])));
         leaving.join().unwrap();
         ids.extend((ENTRIES / 2..ENTRIES).map(|n| append(&mut writers[n % 2])));

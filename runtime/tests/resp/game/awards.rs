@@ -1,14 +1,11 @@
 //! `AWARD`. The awards themselves are tested in the simulator.
 
-use headcount::HomeRequires;
-
 use super::*;
 
 #[test]
 fn an_award_counts_once_on_all_nodes_and_in_both_modes() {
-    let primary = |requires| primary::cluster_with(move |config| config.home_requires = requires);
-    for requires in [None, Some(HomeRequires::Any), Some(HomeRequires::Majority)] {
-        let nodes = requires.map_or_else(three_nodes, primary);
+    for start in [three_nodes, primary::cluster] {
+        let nodes = start();
         std::thread::scope(|scope| {
             for mut client in nodes.each_ref().map(connect) {
                 scope.spawn(move || {
@@ -29,18 +26,16 @@ fn an_award_counts_once_on_all_nodes_and_in_both_modes() {
 
 #[test]
 fn in_primary_mode_awards_and_other_commands_see_each_other() {
-    for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        let nodes = primary::cluster_with(|config| config.home_requires = requires);
-        let mut clients = nodes.each_ref().map(connect);
-        for round in 0..9 {
-            for (command, reply) in [
-                (format!("ZADD wins 10 p{round}"), ":1"),
-                (format!("AWARD wins p{round} m 5"), ":15"),
-                (format!("ZSCORE wins p{round}"), "\"15\""),
-            ] {
-                assert_eq!(clients[round % 3].call(&command), reply, "{command}");
-                clients.rotate_left(1);
-            }
+    let nodes = primary::cluster();
+    let mut clients = nodes.each_ref().map(connect);
+    for round in 0..9 {
+        for (command, reply) in [
+            (format!("ZADD wins 10 p{round}"), ":1"),
+            (format!("AWARD wins p{round} m 5"), ":15"),
+            (format!("ZSCORE wins p{round}"), "\"15\""),
+        ] {
+            assert_eq!(clients[round % 3].call(&command), reply, "{command}");
+            clients.rotate_left(1);
         }
     }
 }

@@ -7,14 +7,13 @@ use std::time::Duration;
 use cluster_harness::cut::{CutNetwork, Switch};
 use cluster_harness::wait::until;
 use futures::StreamExt as _;
-use headcount_cluster::primitives::rendezvous;
-use headcount_cluster::{NodeId, World};
+use headcount_cluster::World;
 use redis::aio::MultiplexedConnection;
 
 use super::node::{TestHost, settings};
 use super::run;
 use crate::RespServer;
-use headcount::{Config, HomeRequires, Node, NodeBuilder, Presence as _};
+use headcount::{Config, Node, NodeBuilder, Presence as _};
 
 struct TestNode {
     node: Node,
@@ -24,31 +23,18 @@ struct TestNode {
 }
 
 impl TestNode {
-    async fn start(
-        name: &str,
-        seeds: &[&TestNode],
-        requires: HomeRequires,
-        switch: &Switch,
-    ) -> Self {
-        Self::start_with(
-            Config::default().limits.home_wait,
-            name,
-            seeds,
-            requires,
-            switch,
-        )
-        .await
+    async fn start(name: &str, seeds: &[&TestNode], switch: &Switch) -> Self {
+        Self::start_with(Config::default().limits.home_wait, name, seeds, switch).await
     }
 
     async fn start_with(
         home_wait: Duration,
         name: &str,
         seeds: &[&TestNode],
-        requires: HomeRequires,
         switch: &Switch,
     ) -> Self {
         let mut config = Config::default();
-        (config.name, config.home_requires) = (Some(name.to_owned()), requires);
+        config.name = Some(name.to_owned());
         (config.listen, config.resp.listen) =
             ("127.0.0.1:0".to_owned(), Some("127.0.0.1:0".to_owned()));
         config.seeds = seeds
@@ -110,11 +96,11 @@ impl TestNode {
 }
 
 /// Isolates one of three nodes, and returns each side's reply to a lock attempt.
-async fn lock_during_partition(requires: HomeRequires) -> [String; 2] {
+async fn lock_during_partition() -> [String; 2] {
     let switch = Switch::default();
-    let a = TestNode::start("a", &[], requires, &Switch::default()).await;
-    let b = TestNode::start("b", &[&a], requires, &Switch::default()).await;
-    let c = TestNode::start("c", &[&a, &b], requires, &switch).await;
+    let a = TestNode::start("a", &[], &Switch::default()).await;
+    let b = TestNode::start("b", &[&a], &Switch::default()).await;
+    let c = TestNode::start("c", &[&a, &b], &switch).await;
     let mut subscribers = Vec::new();
     for side in [&a, &b, &c] {
         subscribers.push(side.client.get_async_pubsub().await.unwrap());
@@ -155,42 +141,23 @@ async fn lock_during_partition(requires: HomeRequires) -> [String; 2] {
 }
 
 #[test]
-fn both_sides_stay_available_and_converge_after_the_partition_heals() {
-    assert_eq!(run(lock_during_partition(HomeRequires::Any)), ["ok", "ok"]);
+fn both_sides_serve_merged_commands_and_topics_but_only_the_majority_grants_a_lock() {
+    assert_eq!(run(lock_during_partition()), ["ok", "TRYAGAIN"]);
 }
 
 #[test]
-fn only_the_majority_side_grants_a_lock_if_a_majority_is_required() {
-    assert_eq!(
-        run(lock_during_partition(HomeRequires::Majority)),
-        ["ok", "TRYAGAIN"]
-    );
-}
-
-#[test]
-fn spop_with_count_fails_and_restores_members_if_its_home_becomes_unreachable() {
+fn spop_with_count_fails_and_restores_members_if_the_leader_becomes_unreachable() {
     run(async {
         let switch = Switch::default();
-        // The call times out before the next home node takes over.
-        let a = TestNode::start_with(
-            Duration::from_secs(1),
-            "a",
-            &[],
-            HomeRequires::Any,
-            &Switch::default(),
-        )
-        .await;
-        let _c = TestNode::start("c", &[&a], HomeRequires::Any, &switch).await;
-        let names = ["a", "c"].map(|name| NodeId::new(name).unwrap());
-        let key = (0..100)
-            .map(|n| format!("k{n}"))
-            .find(|key| rendezvous::home(key.as_bytes(), &names) == Some(&names[1]))
-            .unwrap();
+        let leader = TestNode::start("leader", &[], &switch).await;
+        let a =
+            TestNode::start_with(Duration::from_secs(1), "a", &[&leader], &Switch::default()).await;
+        let key = "members";
         let presence = a.node.presence();
         for from in (0..50_000).step_by(10_000) {
             presence
                 .sadd(
-                    &key,
+                    key,
                     (from..from + 10_000)
                         .map(|n| n.to_string())
                         .collect::<Vec<_>>(),
@@ -200,7 +167,7 @@ fn spop_with_count_fails_and_restores_members_if_its_home_becomes_unreachable() 
         }
         a.wait_for_reply(&format!("SETNX {key} x"), "int(0)").await;
         let cut = async {
-            while presence.scard(&key).await.unwrap() > 49_000 {
+            while presence.scard(key).await.unwrap() > 49_000 {
                 tokio::task::yield_now().await;
             }
             switch.cut();
@@ -211,6 +178,6 @@ fn spop_with_count_fails_and_restores_members_if_its_home_becomes_unreachable() 
             tokio::select! { reply = a.query(&pop) => reply, never = cut => never },
             "ERR"
         );
-        assert!(presence.scard(&key).await.unwrap() >= 50_000 - 64);
+        assert!(presence.scard(key).await.unwrap() >= 50_000 - 64);
     });
 }

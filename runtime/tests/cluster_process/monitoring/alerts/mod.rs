@@ -16,7 +16,7 @@ use self::promtool::{RULES, Recording, Scrape, fires, firing, scrape};
 use crate::membership::keys::keygen;
 use crate::namespaces::{in_namespaces, shell};
 use crate::process::Plan;
-use crate::redis_cluster::{MAJORITY, PRIMARY, Server};
+use crate::redis_cluster::{FIXED_VOTERS, PRIMARY, Server};
 use crate::wait::blocking_until;
 
 /// Servers that notice an outage after the default times, for which the rules are written.
@@ -65,7 +65,7 @@ fn each_rule_has_a_test() {
 #[test]
 #[ignore = "needs promtool"]
 fn a_healthy_cluster_is_quiet_and_each_crash_is_reported() {
-    let [mut a, mut b, mut c] = servers([MAJORITY; 3]);
+    let [mut a, mut b, mut c] = servers([FIXED_VOTERS; 3]);
     a.until_diagnosed("no problems");
     let healthy = scrape(&a);
     a.tool_succeeds("backup copy", "verified");
@@ -256,7 +256,7 @@ fn a_full_disk_is_reported() {
 #[ignore = "needs promtool and namespaces"]
 fn a_voter_with_a_full_disk_is_reported_and_not_ready() {
     in_namespaces(|| {
-        let [mut a, b, _c] = servers([MAJORITY; 3]);
+        let [mut a, b, _c] = servers([PRIMARY; 3]);
         a.crash();
         let volume = a.path("a").display().to_string();
         shell(&format!("mount -t tmpfs -o size=1m none '{volume}'"));

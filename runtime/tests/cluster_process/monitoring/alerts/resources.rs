@@ -9,7 +9,7 @@ use super::promtool::{fires, scrape};
 use super::{servers, until_fires_under_load, until_reported};
 use crate::namespaces::{in_namespaces, shell};
 use crate::process::Node;
-use crate::redis_cluster::{MAJORITY, Server};
+use crate::redis_cluster::{PRIMARY, Server};
 
 /// Restarts a node, whose syncs are then slow while the file `slow` is in its `data_dir`.
 fn preload_slow_sync(server: &mut Server) {
@@ -34,7 +34,7 @@ fn preload_slow_sync(server: &mut Server) {
 #[test]
 #[ignore = "needs promtool and a C compiler"]
 fn slow_disks_are_reported_where_they_are_and_slow_commands_where_the_client_is() {
-    let mut all = servers([MAJORITY; 3]);
+    let mut all = servers([PRIMARY; 3]);
     all.iter_mut().for_each(preload_slow_sync);
     all.sort_by_key(|it| it.metric("headcount_primary"));
     // With two slow disks, every majority has one.
@@ -63,7 +63,7 @@ fn slow_disks_are_reported_where_they_are_and_slow_commands_where_the_client_is(
 #[test]
 #[ignore = "needs promtool"]
 fn a_starved_leader_is_replaced_and_its_disk_is_not_blamed() {
-    let mut all = servers([MAJORITY; 3]);
+    let mut all = servers([PRIMARY; 3]);
     all[0].until_diagnosed("no problems");
     all.sort_by_key(|it| it.metric("headcount_primary"));
     let [healthy, _, leader] = &all;
@@ -83,7 +83,7 @@ fn a_starved_leader_is_replaced_and_its_disk_is_not_blamed() {
 #[test]
 #[ignore = "needs promtool"]
 fn a_successor_that_is_starved_too_keeps_the_lead_and_is_overloaded() {
-    let all = servers([MAJORITY; 3]);
+    let all = servers([PRIMARY; 3]);
     all[0].until_diagnosed("no problems");
     // The condition ends with the load, so each scrape follows a pause at once.
     for _ in 0..200 {

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use super::promtool::{Recording, scrape};
 use super::servers;
-use crate::redis_cluster::{MAJORITY, Server};
+use crate::redis_cluster::{FIXED_VOTERS, PRIMARY, Server};
 use crate::wait::{blocking_poll, blocking_until};
 
 /// A scrape that stands for minutes must not be from the moment of a join.
@@ -32,8 +32,7 @@ fn find_leader(all: &mut [Server; 3]) {
 #[test]
 #[ignore = "needs promtool"]
 fn no_alert_fires_during_a_rolling_restart_and_its_rollback() {
-    let settings = format!("{MAJORITY}\nvoters = ['a', 'b', 'c']");
-    let mut all = servers([&*settings; 3]);
+    let mut all = servers([FIXED_VOTERS; 3]);
     all[0].until_diagnosed("no problems");
     find_leader(&mut all);
     let mut recording = Recording::default();
@@ -87,7 +86,7 @@ fn the_third_crash_is_reported() {
 #[test]
 #[ignore = "needs promtool"]
 fn leaders_that_keep_stalling_are_reported() {
-    let mut all = servers([MAJORITY; 3]);
+    let mut all = servers([PRIMARY; 3]);
     let mut recording = Recording::default();
     recording.hold(300, &all.each_ref());
     // One of three nodes wins at least six of these elections.

@@ -18,9 +18,12 @@ const MANUAL: &str = include_str!("../../../../../docs/guides/operate/upgrading.
 pub(super) const OLD: &str = "headcount-0.1";
 pub(super) const NEW: &str = "headcount";
 
+/// In 0.1.9 this means `any`, and now `majority`.
+pub(super) const DEFAULT: &str = "";
 pub(super) const ANY: &str = "home_requires = 'any'";
 pub(super) const MAJORITY: &str =
     "home_requires = 'majority'\nvoters = ['a', 'b', 'c']\ncluster_size = 3";
+pub(super) const AUTOMATIC_VOTERS: &str = "home_requires = 'majority'";
 pub(super) const DATA_DIR: &str = "data_dir = 'data'";
 
 /// A busy machine must not look like a fault.
@@ -103,6 +106,10 @@ impl Machine {
         assert!(self.node().exit().success());
     }
 
+    pub(super) fn kill(&mut self) {
+        self.node = None;
+    }
+
     pub(super) fn call(&self, command: &str) -> String {
         Client::connect(self.redis.parse().unwrap()).call(command)
     }
@@ -130,7 +137,7 @@ impl Machines {
     ) -> Self {
         let mut machines = Self {
             all: ["a", "b", "c"].map(Machine::new),
-            has_voters: settings.contains(&MAJORITY),
+            has_voters: settings.contains(&MAJORITY) || settings.contains(&AUTOMATIC_VOTERS),
             data: Vec::new(),
             ticket: 0,
         };
@@ -154,7 +161,7 @@ impl Machines {
         self.all.iter().map(|it| it.plan.address.clone()).collect()
     }
 
-    fn await_ready(&mut self) {
+    pub(super) fn await_ready(&mut self) {
         for machine in &mut self.all {
             machine.node().ready();
         }
@@ -206,7 +213,7 @@ impl Machines {
         }
     }
 
-    fn shut_down(&mut self) {
+    pub(super) fn shut_down(&mut self) {
         for machine in &mut self.all {
             machine.node().signal(Signal::TERM);
         }

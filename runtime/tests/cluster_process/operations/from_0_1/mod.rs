@@ -6,7 +6,9 @@ use std::fs;
 
 use rustix::process::Signal;
 
-use self::machines::{ANY, DATA_DIR, MAJORITY, Machine, Machines, NEW, OLD, text_of};
+use self::machines::{
+    ANY, AUTOMATIC_VOTERS, DATA_DIR, DEFAULT, MAJORITY, Machine, Machines, NEW, OLD, text_of,
+};
 use super::mixed_hosts::Host;
 use super::upgrade::{built, connect_when_ready, new_plan};
 use crate::membership::incompatible::HaltingNode;
@@ -40,7 +42,7 @@ fn upgrade(machines: &mut Machines, mode: &str, heading: &str) {
 #[test]
 #[ignore = "needs HEADCOUNT_0_1_9 and HEADCOUNT_0_1_9_HOST"]
 fn a_cluster_is_upgraded_with_its_data_dir_and_goes_back() {
-    for mode in [ANY, MAJORITY] {
+    for mode in [DEFAULT, ANY, MAJORITY] {
         let mut machines = Machines::old_cluster(&[mode, DATA_DIR]);
         let ticket = machines.ticket;
         upgrade(&mut machines, mode, "With `data_dir`");
@@ -53,15 +55,38 @@ fn a_cluster_is_upgraded_with_its_data_dir_and_goes_back() {
 #[test]
 #[ignore = "needs HEADCOUNT_0_1_9 and HEADCOUNT_0_1_9_HOST"]
 fn a_cluster_is_upgraded_with_a_backup() {
-    for mode in [ANY, MAJORITY] {
+    for mode in [DEFAULT, ANY, MAJORITY] {
         upgrade(&mut Machines::old_cluster(&[mode]), mode, "With a backup");
     }
 }
 
 #[test]
 #[ignore = "needs HEADCOUNT_0_1_9"]
+fn the_files_of_either_mode_serve_atomic_commands_with_default_settings() {
+    for mode in [ANY, AUTOMATIC_VOTERS, MAJORITY] {
+        for is_killed in [false, true] {
+            let mut machines = Machines::old_cluster(&[mode, DATA_DIR]);
+            if is_killed {
+                assert_eq!(machines.all[0].node().ask("SAVE 3"), ["OK"]);
+                machines.all.iter_mut().for_each(Machine::kill);
+            } else {
+                machines.shut_down();
+            }
+            let seeds = machines.addresses();
+            for machine in &mut machines.all {
+                machine.configure(&seeds, &[DATA_DIR]);
+                machine.spawn(NEW);
+            }
+            machines.await_ready();
+            machines.assert_whole(&[0, 1, 2]);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs HEADCOUNT_0_1_9"]
 fn a_rolling_deploy_halts_at_its_first_node_and_leaves_its_files_unchanged() {
-    for mode in [ANY, MAJORITY] {
+    for mode in [DEFAULT, MAJORITY] {
         let mut machines = Machines::old_cluster(&[mode, DATA_DIR]);
         let c = &mut machines.all[2];
         c.stop();
@@ -82,7 +107,7 @@ fn a_rolling_deploy_halts_at_its_first_node_and_leaves_its_files_unchanged() {
 #[test]
 #[ignore = "needs HEADCOUNT_0_1_9"]
 fn a_surge_halts_and_the_old_nodes_never_list_it() {
-    for mode in [ANY, MAJORITY] {
+    for mode in [DEFAULT, MAJORITY] {
         let mut machines = Machines::old_cluster(&[mode]);
         let surge = ["new-1", "new-2"].map(Machine::new);
         let mut seeds = machines.addresses();
@@ -103,7 +128,7 @@ fn a_surge_halts_and_the_old_nodes_never_list_it() {
 #[test]
 #[ignore = "needs HEADCOUNT_0_1_9"]
 fn a_deploy_halts_at_the_only_seed_whether_it_has_no_seeds_or_itself() {
-    for (mode, own_seeds) in [(ANY, 0), (ANY, 1), (MAJORITY, 0), (MAJORITY, 1)] {
+    for (mode, own_seeds) in [(DEFAULT, 0), (DEFAULT, 1), (MAJORITY, 0), (MAJORITY, 1)] {
         // The new node listens for longer than a busy machine delays a round.
         let settings = [mode, DATA_DIR, "gossip_interval = '500ms'"];
         let mut machines = Machines::old_cluster_with(&settings, |index, addresses| {

@@ -4,19 +4,18 @@
 //! logs their distinct totals, and the range of their epochs. It leaves when the input ends.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::prelude::*;
+use headcount::NodeBuilder;
 use headcount::actors::{Calls, Here, Hosted};
 use headcount::config::Layers;
-use headcount::{HomeRequires, NodeBuilder};
 use serde::{Deserialize, Serialize};
 
 /// The node's settings, as TOML.
 pub(crate) const HOST_ENV: &str = "HOST_OF_COUNTERS";
 
-/// Set if the node requires a majority.
-static AWAITS_SAVES: AtomicBool = AtomicBool::new(false);
+/// The variable that makes a counter wait for each save before it replies.
+pub(crate) const AWAITS_SAVES_ENV: &str = "HOST_AWAITS_SAVES";
 
 const COUNTERS: usize = 30;
 
@@ -59,7 +58,7 @@ impl Handler<Add> for Counter {
         self.total += amount;
         self.here.save();
         let reply = (self.total, self.here.epoch());
-        let saved = (AWAITS_SAVES.load(Ordering::Relaxed)).then(|| self.here.save_and_wait());
+        let saved = std::env::var_os(AWAITS_SAVES_ENV).map(|_| self.here.save_and_wait());
         Box::pin(async move {
             if let Some(saved) = saved {
                 saved.await.unwrap();
@@ -77,10 +76,6 @@ pub(crate) async fn main() {
         .unwrap()
         .finish()
         .unwrap();
-    AWAITS_SAVES.store(
-        config.home_requires == HomeRequires::Majority,
-        Ordering::Relaxed,
-    );
     let node = NodeBuilder::from(config).start().await.unwrap();
     let counters = node.actors::<Counter>("counter");
     let _hosting = counters.host().await.unwrap();

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use self::host::HOST_ENV;
+use self::host::{AWAITS_SAVES_ENV, HOST_ENV};
 use super::upgrade::built;
 use crate::process::{Node, Plan, free_address};
 use crate::wait::blocking_until;
@@ -26,7 +26,10 @@ impl Host {
     }
 
     pub(super) fn start(program: PathBuf, name: &str, settings: &str) -> Self {
-        let mut command = Command::new(program);
+        Self::start_with(Command::new(program), name, settings)
+    }
+
+    fn start_with(mut command: Command, name: &str, settings: &str) -> Self {
         command.args(["mixed_hosts::no_count_is_lost", "--ignored", "--nocapture"]);
         command.env(HOST_ENV, format!("name = '{name}'\n{settings}"));
         let node = Node::spawn(Plan::new(name), command);
@@ -61,7 +64,7 @@ enum Build {
 }
 
 struct Hosts {
-    mode: &'static str,
+    awaits_saves: bool,
     addresses: [String; 5],
     nodes: Vec<Host>,
     total: u64,
@@ -69,9 +72,9 @@ struct Hosts {
 
 impl Hosts {
     /// Starts hosts of the previous build, and upgrades them one by one.
-    fn upgraded(mode: &'static str) -> Self {
+    fn upgraded(awaits_saves: bool) -> Self {
         let mut hosts = Self {
-            mode,
+            awaits_saves,
             addresses: [(); 5].map(|()| free_address()),
             nodes: Vec::new(),
             total: 0,
@@ -89,10 +92,12 @@ impl Hosts {
             Build::Previous => built("HEADCOUNT_PREVIOUS_HOST"),
             Build::Current => Host::current_program(),
         };
-        let (mode, seeds) = (self.mode, &self.addresses);
+        let seeds = &self.addresses;
         let listen = &seeds[index];
-        let settings = format!("listen = '{listen}'\nseeds = {seeds:?}\nhome_requires = '{mode}'");
-        Host::start(program, &format!("n{index}"), &settings)
+        let settings = format!("listen = '{listen}'\nseeds = {seeds:?}");
+        let mut command = Command::new(program);
+        command.envs(self.awaits_saves.then_some((AWAITS_SAVES_ENV, "1")));
+        Host::start_with(command, &format!("n{index}"), &settings)
     }
 
     fn count_through(&mut self, index: usize) {
@@ -117,7 +122,7 @@ fn no_count_is_lost_in_an_upgrade_two_crashes_and_a_downgrade() {
     if std::env::var_os(HOST_ENV).is_some() {
         return host::main();
     }
-    let mut hosts = Hosts::upgraded("any");
+    let mut hosts = Hosts::upgraded(false);
     for (index, successor) in [(4, Build::Previous), (3, Build::Current)] {
         hosts.count_through(0);
         std::thread::sleep(SNAPSHOT_LAG);
@@ -131,8 +136,8 @@ fn no_count_is_lost_in_an_upgrade_two_crashes_and_a_downgrade() {
 
 #[test]
 #[ignore = "needs HEADCOUNT_PREVIOUS_HOST, host.rs in the previous build"]
-fn with_a_majority_no_awaited_save_is_lost_in_an_upgrade_and_a_crash() {
-    let mut hosts = Hosts::upgraded("majority");
+fn no_awaited_save_is_lost_in_an_upgrade_and_a_crash() {
+    let mut hosts = Hosts::upgraded(true);
     hosts.count_through(0);
     hosts.crash(4, Build::Previous);
     hosts.count_through(4);

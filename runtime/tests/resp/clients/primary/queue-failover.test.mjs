@@ -22,8 +22,8 @@ const STALLED_JOBS = { lockDuration: 2000, stalledInterval: 500, maxStalledCount
 const ATTEMPTS = 10;
 const FAILOVER_ERROR = /^(ERR the outcome is unknown|TRYAGAIN )/;
 
-test(`with a majority, none of ${JOBS} jobs is lost in a rolling restart and a crash of the primary`, async (t) => {
-  const nodes = await startNodes(3, { HEADCOUNT_RESP_MODE: "primary", HEADCOUNT_HOME_REQUIRES: "majority" });
+test(`none of ${JOBS} jobs is lost in a rolling restart and a crash of the primary`, async (t) => {
+  const nodes = await startNodes(3, { HEADCOUNT_RESP_MODE: "primary" });
   const addresses = nodes.map(({ host, port }) => ({ host, port }));
   // Clients also report closed connections, and job locks that expired meanwhile.
   let failoverErrors = 0;
