@@ -108,8 +108,8 @@ long_processes() {
     step "300 matches on three processes, under kills, pauses and restarts" \
         cargo test "${optimised_flags[@]}" --test cluster_process -- --ignored soak::
     if has_namespaces; then
-        step "majority: linearizability under kills, pauses and partitions" \
-            cargo test "${optimised_flags[@]}" --test cluster_process -- --ignored linearizable::kills
+        step "linearizability under kills, pauses, firewalls and a failing proxy" \
+            cargo test "${optimised_flags[@]}" --test cluster_process -- --ignored linearizable:: --skip the_checker
     else
         add_to_summary "SKIPPED        linearizability on processes: it needs Linux with user namespaces, iproute2 and nftables"
     fi
@@ -123,9 +123,9 @@ long_processes() {
 
 long_resp() {
     step "primary mode: linearizability on 200 seeds" env HEADCOUNT_SIMULATION_SEEDS=0..200 \
-        cargo test "${optimised_flags[@]}" --test worlds redis_clients:: -- --include-ignored --skip with_a_majority_crashes --skip full_volumes
-    step "majority: linearizability on 2,000 seeds" env HEADCOUNT_SIMULATION_SEEDS=0..2000 \
-        cargo test "${optimised_flags[@]}" --test worlds redis_clients::with_a_majority_crashes -- --include-ignored
+        cargo test "${optimised_flags[@]}" --test worlds redis_clients:: -- --include-ignored --skip redis_clients::crashes --skip full_volumes
+    step "primary mode: linearizability under random faults on 2,000 seeds" env HEADCOUNT_SIMULATION_SEEDS=0..2000 \
+        cargo test "${optimised_flags[@]}" --test worlds redis_clients::crashes -- --include-ignored
     step "the Redis protocol: a reply beyond its limit" cargo test "${workspace_flags[@]}" --test resp streams:: -- --ignored
     needs "the soak tests of Redis clients" node npm redis-cli python3-pip || return
     step "dedicated servers: 1,000 matches through kills of servers and nodes" examples/dedicated-servers/play 1000

@@ -26,9 +26,9 @@ aspects! {
     /// What an increment returns.
     Increments { Atomic => "atomic", LocalSum => "returns the local sum" }
     /// Where atomic commands run.
-    AtomicCommands { Native => "atomic", AtHome => "atomic, on the key's home node" }
+    AtomicCommands { Native => "atomic", OnLeader => "atomic, on the leader" }
     /// Where a blocking pop waits.
-    BlockingPops { InProcess => "yes", AtHomes => "on the keys' home nodes", OnConnections => "yes, one connection each" }
+    BlockingPops { InProcess => "yes", OnLeader => "on the leader", OnConnections => "yes, one connection each" }
     /// What `atomic()` changes.
     AtomicMode { NoEffect => "no effect", AtomicCounters => "makes counters atomic", AlreadyAtomic => "no effect: already atomic" }
     /// Which acknowledgement levels are supported.

@@ -24,8 +24,8 @@ impl Backend for Cluster {
     const BEHAVIOUR: Behaviour = Behaviour {
         writes: Writes::Merged,
         increments: Increments::LocalSum,
-        atomic_commands: AtomicCommands::AtHome,
-        blocking_pops: BlockingPops::AtHomes,
+        atomic_commands: AtomicCommands::OnLeader,
+        blocking_pops: BlockingPops::OnLeader,
         atomic_mode: AtomicMode::AtomicCounters,
         ack_levels: AckLevels::Peers,
         publish_count: PublishCount::Subscriptions,

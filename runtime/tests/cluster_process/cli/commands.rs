@@ -276,7 +276,7 @@ fn lists_locks_and_atomic_counters_work_from_every_console() {
     }
     let refused = a.ask("OWNED SETNX x y");
     assert!(
-        refused[0].starts_with("(error) ERR this command writes on the key's home node"),
+        refused[0].starts_with("(error) ERR this command writes on the leader"),
         "{refused:?}"
     );
     let wrong = b.ask("LPOP lock");

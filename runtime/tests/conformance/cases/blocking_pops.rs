@@ -195,6 +195,6 @@ async fn a_cancelled_pop_consumes_nothing<B: Backend>() {
     match B::BEHAVIOUR.blocking_pops {
         BlockingPops::InProcess | BlockingPops::OnConnections => assert!(empty().await),
         // A blocking pop returns before it has been replicated to all nodes.
-        BlockingPops::AtHomes => until("the list is empty", empty).await,
+        BlockingPops::OnLeader => until("the list is empty", empty).await,
     }
 }
