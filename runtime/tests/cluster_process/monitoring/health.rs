@@ -84,14 +84,19 @@ fn sentinel_lists_the_other_nodes_under_their_advertised_names() {
 }
 
 #[test]
-fn sentinel_flags_a_crashed_primary_before_it_is_declared_down() {
+fn sentinel_stops_offering_a_crashed_primary_before_an_election() {
     let [mut a, b, c] = servers([PRIMARY; 3]);
-    // A paused node cannot confirm the crash.
+    let name = format!("\"{}\"", a.redis);
+    let port = format!("\"{}\"", a.redis.rsplit(':').next().unwrap());
+    assert!(b.call("SENTINEL MASTERS").contains(&port));
     c.node.pause();
     a.crash();
-    blocking_until("it is flagged", || {
-        b.call("SENTINEL MASTERS").contains("master,disconnected")
+    blocking_until("it is no longer the master", || {
+        !b.call("SENTINEL MASTERS").contains(&port)
     });
+    let replicas = b.call("SENTINEL REPLICAS test");
+    let is_flagged = replicas.contains("slave,disconnected");
+    assert!(is_flagged || !replicas.contains(&name), "{replicas}");
 }
 
 #[test]

@@ -114,9 +114,9 @@ fn members_and_metrics_show_the_version_of_each_node() {
     let _a = first.start();
     let mut b = start("b", &address, &[&first]);
     let version = env!("CARGO_PKG_VERSION");
-    let ending = format!("  version {version}");
+    let column = format!("  version {version}  ");
     b.eventually("MEMBERS", "both versions are known", |lines| {
-        lines.len() == 2 && lines.iter().all(|line| line.ends_with(&ending))
+        lines.len() == 2 && lines.iter().all(|line| line.contains(&column))
     });
     let members = json(&address, "/members");
     assert_eq!(
