@@ -72,8 +72,10 @@ pub(crate) fn warnings_with(text: &str) -> Vec<String> {
 /// clock.
 #[track_caller]
 fn assert_blames_only(failed: &str) {
-    for line in warnings_with("did not answer in time") {
-        assert!(line.contains(&format!("in time: {failed} node=")), "{line}");
+    for blame in ["is not responding", "responds much more slowly"] {
+        for line in warnings_with(blame) {
+            assert!(line.contains(&format!("{failed} {blame}")), "{line}");
+        }
     }
     for text in ["TCP", "UDP", "MTU", "the clock of"] {
         assert_eq!(warnings_with(text), [""; 0]);
@@ -82,7 +84,7 @@ fn assert_blames_only(failed: &str) {
 
 #[test]
 fn a_paused_node_is_the_only_one_that_is_blamed() {
-    let is_named = |seed| {
+    for seed in seeds(0..2) {
         busy_cluster(seed, &["n0", "n1", "n2"])
             .configure(|config| config.set_cluster_size(3))
             .run(|world| {
@@ -95,12 +97,9 @@ fn a_paused_node_is_the_only_one_that_is_blamed() {
                 }
                 world.run_for(5 * SECOND);
                 assert_blames_only("n2");
-                !warnings_with("did not answer in time: n2").is_empty()
-            })
-    };
-    // Fewer than half of the runs have that warning, so further ones follow until one has it.
-    let named = seeds(0..2).filter(|seed| is_named(*seed)).count();
-    assert!(named > 0 || (2..40).any(is_named), "no warning names n2");
+                assert!(!warnings_with("n2 is not responding").is_empty());
+            });
+    }
 }
 
 #[test]
