@@ -291,7 +291,16 @@ impl<'a> Cluster<'a> {
     fn record_quorums(&mut self) {
         let mut quorums = BTreeMap::new();
         for group in &self.groups {
-            let quorum = quorum(&self.placement(group));
+            let mut placement = self.placement(group);
+            // A node in a third zone can reduce the voters, because no zone may then have half.
+            if let Layout::Zones(zones @ 3..) = self.plan.layout {
+                for zone in (0..zones).map(Some) {
+                    if placement.iter().all(|it| it.1 != zone) {
+                        placement.push(("another", zone));
+                    }
+                }
+            }
+            let quorum = quorum(&placement).min(quorum(&self.placement(group)));
             quorums.extend(group.iter().map(|it| (*it, quorum)));
         }
         self.record(Change::Quorums(quorums));
