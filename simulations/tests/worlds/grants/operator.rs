@@ -429,7 +429,7 @@ impl Operator<'_> {
     }
 
     /// Describes the room if too many players believe that they sit there, or a node lists too many.
-    fn excess_players(&self) -> Option<String> {
+    fn excess_players(&mut self) -> Option<String> {
         let history = self.cluster.history.borrow();
         let table = Resource::Room(TABLE.to_owned());
         let holds = history.holds.iter();
@@ -438,10 +438,13 @@ impl Operator<'_> {
         if seated.len() > SEATS {
             return Some(format!("{seated:?}"));
         }
-        let world = &*self.cluster.world;
+        drop(history);
+        let world = &mut *self.cluster.world;
         self.cluster.members.iter().find_map(|machine| {
             let roster = world.node(machine).roster::<()>(TABLE);
-            let count = world.read(machine, async |_| roster.count().await).unwrap();
+            let count = world
+                .on(machine, async move |_| roster.count().await)
+                .unwrap();
             (count > SEATS).then(|| format!("{machine} lists {count} players"))
         })
     }
