@@ -17,6 +17,8 @@ pub(crate) enum SeatMessage {
     /// Each `Report` begins a new conversation, and messages of earlier ones are ignored.
     ToLeader {
         conversation: u64,
+        /// The third nodes' writes that must be applied before its report or its requests.
+        observed: WireVector,
         body: ToLeader,
     },
     ToCaller {
@@ -43,8 +45,6 @@ pub(crate) enum ToLeader {
         settlement: Settlement,
         /// The requests for which the sender will write no session, whatever their answers.
         cancelled: Vec<u64>,
-        /// What the sender has applied since its last requests.
-        after: WireVector,
         requests: Vec<(u64, SeatRequest)>,
     },
     /// All claims are answered, and the lost seats end by the sender's operation `seq`.
@@ -72,8 +72,6 @@ pub(crate) enum ToCaller {
 pub(crate) struct Report {
     /// The origin of the leader's term.
     pub(crate) term: Origin,
-    /// What the sender has applied, which includes the sessions of all its grants.
-    pub(crate) after: WireVector,
     /// It covers all earlier requests.
     pub(crate) settlement: Settlement,
     pub(crate) holdings: Holdings,
@@ -133,15 +131,14 @@ pub(crate) struct CountVersion {
 impl SeatMessage {
     /// Whether a correct node could have sent it.
     pub(crate) fn is_valid(&self) -> bool {
-        let Self::ToLeader { body, .. } = self else {
+        let Self::ToLeader { observed, body, .. } = self else {
             return true;
         };
-        let (after, counted) = match body {
-            ToLeader::Report(report) => (&report.after, report.counted.as_ref()),
-            ToLeader::Requests { after, .. } => (after, None),
-            ToLeader::Checked { .. } => return true,
+        let counted = match body {
+            ToLeader::Report(report) => report.counted.as_ref(),
+            ToLeader::Requests { .. } | ToLeader::Checked { .. } => None,
         };
-        let sequences = after.iter().map(|(_, seq)| *seq);
+        let sequences = observed.iter().map(|(_, seq)| *seq);
         (sequences.chain(counted.map(|it| it.version.number))).all(|it| it <= MAX_SEQUENCE)
     }
 }

@@ -16,12 +16,10 @@ use crate::format::seats::{
     CountedNodes, Holdings, Report, RequestKind, SeatMessage, SeatRequest, Settlement, ToCaller,
     ToLeader,
 };
-use crate::format::wire::WireVector;
 use crate::protocol::State;
 use crate::replica::presences::PresenceRef;
 use crate::replica::presences::keys::topic_key;
 use crate::replica::presences::login::{Login, LoginTime};
-use crate::replica::store::authors::OriginStatus;
 use crate::types::error::{Error, Result};
 
 /// How many of a node's requests are unanswered at most. It bounds the leader's memory.
@@ -57,8 +55,6 @@ pub(super) struct Caller {
     cancelled: Vec<u64>,
     /// Whether a grant has arrived since then.
     has_new_grant: bool,
-    /// What the leader has been told to apply first.
-    sent_vector: BTreeMap<Origin, u64>,
     counted: Option<CountedNodes>,
 }
 
@@ -98,7 +94,6 @@ impl Caller {
             }
         }
         self.cancelled.clear();
-        self.sent_vector.clear();
         self.has_new_grant = false;
     }
 
@@ -236,7 +231,6 @@ impl State {
     fn send_report(&mut self, term: Origin) {
         let report = Report {
             term,
-            after: self.applied_since_last_message(),
             settlement: self.settlement(),
             // The shell of a node that has stopped could not end a lost seat.
             holdings: if self.closed {
@@ -298,11 +292,6 @@ impl State {
         let body = ToLeader::Requests {
             cancelled: std::mem::take(&mut caller.cancelled),
             settlement: self.settlement(),
-            after: if requests.is_empty() {
-                WireVector::new()
-            } else {
-                self.applied_since_last_message()
-            },
             requests,
         };
         self.send_to_leader(body);
@@ -317,19 +306,15 @@ impl State {
         }
     }
 
-    fn applied_since_last_message(&mut self) -> WireVector {
-        let (origins, sent) = (&self.replica.origins, &mut self.seats.caller.sent_vector);
-        let written = origins.written();
-        let live = written.filter(|(ix, _)| origins.status(*ix) != OriginStatus::Gone);
-        live.map(|(_, it)| (it.origin, it.applied))
-            .filter(|(origin, seq)| sent.insert(*origin, *seq) != Some(*seq))
-            .collect()
-    }
-
     fn send_to_leader(&mut self, body: ToLeader) {
         if let Some(leader) = self.leader() {
             let conversation = self.seats.caller.conversation;
-            self.send_seat_message(leader, SeatMessage::ToLeader { conversation, body });
+            let message = SeatMessage::ToLeader {
+                conversation,
+                observed: self.take_observed_writes(leader),
+                body,
+            };
+            self.send_seat_message(leader, message);
         }
     }
 

@@ -43,8 +43,8 @@ pub(super) struct SeatLeader {
 #[derive(Debug, Default)]
 struct Caller {
     conversation: u64,
-    /// Its report, until that is answered.
-    report: Option<Report>,
+    /// Its unanswered report, and what must be applied first.
+    report: Option<(Report, WireVector)>,
     /// Its last operation when it had ended its lost seats, until that is applied.
     checked_at: Option<u64>,
     requests: BTreeMap<u64, (SeatRequest, Ticket)>,
@@ -75,12 +75,13 @@ impl SeatLeader {
         self.callers.contains_key(&node)
     }
 
+    /// Handles a message. `after` has the third nodes' writes that it must wait for.
     pub(super) fn handle(
         &mut self,
         state: &mut State,
-        from: Origin,
-        conversation: u64,
+        (from, conversation): (Origin, u64),
         body: ToLeader,
+        mut after: WireVector,
         now: WallMs,
     ) {
         if let ToLeader::Report(report) = &body
@@ -97,14 +98,13 @@ impl SeatLeader {
         self.busy.insert(from);
         match body {
             ToLeader::Report(report) => {
-                state.record_needed(&report.after, from);
+                after.push((from, report.settlement.seq));
                 caller.settlements.push_back(report.settlement);
-                caller.report = Some(report);
+                caller.report = Some((report, after));
             }
             ToLeader::Requests {
                 settlement,
                 cancelled,
-                after,
                 requests,
             } => {
                 for number in cancelled {
@@ -113,7 +113,7 @@ impl SeatLeader {
                 }
                 caller.settlements.push_back(settlement);
                 if let Some((first, _)) = requests.first() {
-                    state.record_needed(&after, from);
+                    after.push((from, settlement.seq));
                     caller.dependencies.push_back((*first, after));
                     let ticket = self.lease.demand(state.lease_time(now));
                     let requests = requests.into_iter();
@@ -186,14 +186,14 @@ impl SeatLeader {
         }
         let has_reported = |node| {
             let report = self.callers.get(&node).and_then(|it| it.report.as_ref());
-            report.is_some_and(|it| state.has_applied(&it.after))
+            report.is_some_and(|(_, after)| state.has_applied(after))
         };
         let awaited = (state.peers.iter())
             .filter(|(origin, peer)| peer.up && !peer.is_tool() && !state.has_exited(**origin));
         let mut awaited = awaited.map(|(origin, _)| *origin).chain([state.origin()]);
         if awaited.all(has_reported) || self.elected_at.is_older_than(MAX_REPORT_WAIT, now) {
             let reports = self.callers.values().filter_map(|it| it.report.as_ref());
-            let known = reports.filter_map(|it| it.counted.as_ref());
+            let known = reports.filter_map(|(it, _)| it.counted.as_ref());
             let mut census = Census::new(state.known_term(), known.max_by_key(|it| it.version));
             census.retain_lapses(|it| is_member(state, it));
             self.census = Some(census);
@@ -213,7 +213,9 @@ impl SeatLeader {
             let applied = state.origins.applied(*node);
             let is_counted = if caller.checked_at.take_if(|seq| *seq <= applied).is_some() {
                 true
-            } else if let Some(report) = caller.report.take_if(|it| state.has_applied(&it.after)) {
+            } else if let Some((report, _)) =
+                caller.report.take_if(|(_, after)| state.has_applied(after))
+            {
                 census.compare(*node, report.counted.map(|it| it.version));
                 match report.holdings {
                     Holdings::None => true,

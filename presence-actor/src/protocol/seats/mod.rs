@@ -6,8 +6,8 @@
 //! the seat, and there is nothing else to store, renew or release. A grant ends when the leader has
 //! applied what the caller wrote for it, when it is cancelled, or when the caller is marked Down.
 //!
-//! Each node reports its version vector to a new leader, which grants nothing until it has applied
-//! those of the nodes that are Up. A node ignores grants from before its report.
+//! Each node reports what it has applied to a new leader, which grants nothing until it has applied
+//! the same for all nodes that are Up. A node ignores grants from before its report.
 //!
 //! The leader stops counting a node that is Down, whose seats may then be given away. When that node
 //! returns, it claims each seat again under its own limit, and ends those that are refused. Invariant:
@@ -102,8 +102,15 @@ impl State {
         self.follow_seat_leader(now);
         let is_from_leader = self.leader() == Some(from);
         match message {
-            SeatMessage::ToLeader { conversation, body } => {
-                self.with_seat_leader(|it, state| it.handle(state, from, conversation, body, now));
+            SeatMessage::ToLeader {
+                conversation,
+                observed,
+                body,
+            } => {
+                let missing = self.receive_observed_writes(from, observed);
+                self.with_seat_leader(|leader, state| {
+                    leader.handle(state, (from, conversation), body, missing, now)
+                });
             }
             SeatMessage::ToCaller { conversation, body } if is_from_leader => {
                 self.handle_seat_reply(conversation, body, now);
