@@ -141,6 +141,9 @@ pub(crate) async fn serve(
                 seat.end().await?;
                 return send(socket, &Output::Kicked(true)).await;
             }
+            DisconnectReason::SeatLost = seat.ended() => {
+                return send(socket, &Output::Full(true)).await;
+            }
             frame = frames.next() => {
                 is_silent = false;
                 match frame.transpose()? {

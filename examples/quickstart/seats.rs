@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use headcount::{ClusterPresence, Error, HomeRequires, Presence};
+use headcount::{ClusterPresence, Error, Presence};
 use headcount_simulations::{Server, ServerResult, Simulation, World, seeds};
 
 const PLAYERS: usize = 40;
@@ -104,8 +104,6 @@ fn main() {
         let simulation = Simulation::new(seed)
             .nodes(5)
             .latency(Duration::from_millis(1)..Duration::from_millis(20));
-        let simulation =
-            simulation.configure(|config| config.home_requires = HomeRequires::Majority);
         simulation
             .node(move |server| serve(server, has_bug))
             .run_twice(scenario);
