@@ -172,15 +172,15 @@ test("a crowd on two nodes fills the seats exactly", async () => {
   assert.equal((await Promise.all(calls)).filter(Boolean).length, 2099);
 });
 
-test("an abort withdraws a request that waits for the lock", CLUSTER_ONLY, async () => {
-  const [room, controller] = [a.roster("locked"), new AbortController()];
-  const lock = await b.lock("headcount:seats:1:locked");
-  const aborted = room.tryTrack("ann", null, 1, { signal: controller.signal });
-  const next = room.tryTrack("bob", null, 1);
-  controller.abort();
-  await assert.rejects(aborted, { name: "AbortError" });
-  lock.release();
-  assert.ok(await next);
+test("an abort withdraws a request, or frees its seat", CLUSTER_ONLY, async () => {
+  for (const node of [a, b]) {
+    const [room, controller] = [node.roster(`aborted on ${node.me().name}`), new AbortController()];
+    const aborted = room.tryTrack("ann", null, 1, { signal: controller.signal });
+    controller.abort();
+    await aborted.catch((error) => assert.equal(error.name, "AbortError"));
+    await until(() => room.tryTrack("bob", null, 1));
+    assert.deepEqual(Object.keys(await room.list()), ["bob"]);
+  }
 });
 
 test("half of an emoji is replaced, so that other languages can decode the value", async () => {

@@ -7,6 +7,7 @@ import { setImmediate } from "node:timers/promises";
 
 import { LazyPromise } from "../../dist/native/lazy-promise.js";
 import { startNode } from "../harness/nodes.mjs";
+import { pause, start } from "../harness/processes.mjs";
 import { until } from "../harness/until.mjs";
 
 test("concurrent callers on two nodes fill the seats exactly", async (context) => {
@@ -52,6 +53,20 @@ test("an end that precedes leave is confirmed, even if it is awaited afterwards"
   const ending = (await a.roster("pair").tryTrack("ann", 0, 2)).end();
   await a.leave();
   assert.equal(await ending, true);
+});
+
+test("a seat that is given away during a pause ends with seatLost", async (context) => {
+  const a = await startNode();
+  const b = await startNode({}, [a]);
+  context.after(() => [a, b].forEach((node) => node.kill()));
+  const { child, ask, isSeated } = await start("harness/seat-holder.mjs", { seeds: [a.me().address] });
+  context.after(() => child.kill("SIGKILL"));
+  assert.ok(isSeated);
+  await pause(child);
+  await until(() => b.roster("duel").tryTrack("bob", null, 1));
+  child.kill("SIGCONT");
+  assert.equal(await ask("ended"), "seatLost");
+  assert.deepEqual(Object.keys(await a.roster("duel").list()), ["bob"]);
 });
 
 test("the confirmation of an end starts once, at any use of its promise", async () => {

@@ -209,6 +209,17 @@ impl Timeline<'_> {
                     "no exclusive login remains",
                 )?;
             }
+            Some(Stop::Notified(at, DisconnectReason::SeatLost)) => {
+                let is_possible = self.earliest_seat_loss(session).is_some_and(|it| it <= at);
+                require(is_possible, "a seat is lost without an outage")?;
+                let others = (0..PLAYERS).filter(|it| *it != session.player);
+                let times = (at - self.bounds.recovery, at);
+                let may_sit = |it: &usize| self.sessions_of(*it).any(|it| self.may_list(it, times));
+                require(
+                    Some(others.filter(may_sit).count()) >= self.plan.seats,
+                    "a seat is lost although the roster has room",
+                )?;
+            }
             Some(Stop::Notified(at, _)) => {
                 let mut stops = self
                     .incidents(IncidentKind::Leave)

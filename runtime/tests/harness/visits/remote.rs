@@ -114,6 +114,7 @@ fn stop(how: &str, call: Call) -> Stop {
         "dropped" => Stop::Dropped(call.called),
         "requested" => Stop::Notified(call.called, DisconnectReason::Requested),
         "replaced" => Stop::Notified(call.called, DisconnectReason::Replaced),
+        "seatLost" => Stop::Notified(call.called, DisconnectReason::SeatLost),
         "nodeStopped" => Stop::Notified(call.called, DisconnectReason::NodeStopped),
         _ => panic!("a session has stopped with {how:?}"),
     }

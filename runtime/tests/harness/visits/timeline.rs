@@ -166,6 +166,17 @@ impl<'a> Timeline<'a> {
         })
     }
 
+    /// When a session can first lose its seat, which takes an outage during its life.
+    pub(super) fn earliest_seat_loss(&self, session: &Session) -> Option<f64> {
+        self.plan.seats?;
+        let mut outages = self.outages().filter(|it| match it.kind {
+            IncidentKind::Partition => true,
+            _ => it.servers.contains(&session.server),
+        });
+        let outage = outages.find(|it| session.login.called <= it.to)?;
+        Some(outage.to)
+    }
+
     /// The time until which a session is surely listed, unless a later login replaces it.
     fn own_end(&self, session: &Session) -> f64 {
         let kicks = self.possible_kicks(session).map(|it| it.call.called);
@@ -180,6 +191,9 @@ impl<'a> Timeline<'a> {
         }) = self.disconnect(session)
         {
             end = end.min(earliest + away_for);
+            // No guard reports that a seat which is away is lost.
+            let loss = self.earliest_seat_loss(session);
+            end = loss.map_or(end, |it| end.min(it.max(earliest)));
             let quits = self.others(session).filter_map(|it| match it.stop {
                 Some(Stop::Quit(call)) => Some(call),
                 _ => None,

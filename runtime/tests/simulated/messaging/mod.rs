@@ -2,6 +2,7 @@
 
 mod early_calls;
 mod idle_leases;
+mod lost_seats;
 mod offline_handler;
 mod seat_cost;
 mod seats;

@@ -1,55 +1,43 @@
-//! What seats cost in operations, in traffic at rest, and beside a paused server.
+//! What seats cost in round trips, operations, disk writes and work, and at rest.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures::future::join_all;
-use headcount::HomeRequires::{self, Any, Majority};
-use headcount::Presence as _;
-use headcount::membership::NodeId;
-use headcount_cluster::primitives::rendezvous;
-use headcount_simulations::{Simulation, World, seeds};
+use headcount_simulations::{Simulation, World};
 use tokio::time::Instant;
 
+use super::seats::{NODES, leader_and_followers};
 use crate::inspect::secs;
 use crate::tasks::{spawn, wait_for_task};
 
-pub(super) const NODES: [&str; 3] = ["n0", "n1", "n2"];
-pub(super) const ROUND_TRIP: Duration = Duration::from_millis(20);
+const ROUND_TRIP: Duration = Duration::from_millis(40);
 
-/// Longer than a node keeps an unused lease, and than its home node then renews its own.
-pub(super) const IDLE: Duration = Duration::from_secs(16);
+/// Longer than the leader renews an unused lease.
+const IDLE: Duration = Duration::from_secs(7);
 
-pub(super) const MAX_MEMORY_BYTES: usize = 1 << 20;
-
-/// Runs a scenario after each node has given a seat.
-pub(super) fn run<T: Send>(
-    seed: u64,
-    requires: HomeRequires,
-    scenario: impl FnOnce(&mut World) -> T + Send,
-) -> T {
+fn cluster() -> Simulation {
     let latency = ROUND_TRIP / 2;
     Simulation::of(NODES)
-        .seed(seed)
-        .tick(latency / 2)
+        .tick(latency / 10)
         .latency(latency..latency + Duration::from_millis(1))
-        .configure(|config| config.home_requires = requires)
-        .configure(|config| config.limits.max_memory_bytes = MAX_MEMORY_BYTES)
-        .run(|world| {
-            world.start_all();
-            world.run_for(secs(3));
-            for node in NODES {
-                visit(world, node, 0..1);
-            }
-            scenario(world)
-        })
 }
 
-/// Takes a seat at each of these tables at once, and leaves it. Returns how long each took.
-pub(super) fn visit(
-    world: &mut World,
-    name: &'static str,
-    tables: std::ops::Range<u32>,
-) -> Vec<Duration> {
+/// Runs a scenario after each node has given a seat.
+fn run<T: Send>(simulation: Simulation, scenario: impl FnOnce(&mut World) -> T + Send) -> T {
+    simulation.run(|world| {
+        world.start_all();
+        world.run_for(secs(3));
+        for node in NODES {
+            visit(world, node, 0..1);
+        }
+        scenario(world)
+    })
+}
+
+/// Takes a seat at each of these tables at once, and leaves it. Returns the most round trips that one
+/// took.
+fn visit(world: &mut World, name: &'static str, tables: Range<u32>) -> u128 {
     let visits = spawn(world, name, async move |node| {
         let sit = async |table| {
             let (began, table) = (Instant::now(), node.roster(format!("table:{table}")));
@@ -58,79 +46,99 @@ pub(super) fn visit(
         };
         join_all(tables.map(sit)).await
     });
-    wait_for_task(world, visits)
+    let slowest = wait_for_task(world, visits).into_iter().max().unwrap();
+    slowest.as_millis() / ROUND_TRIP.as_millis()
 }
 
+/// The operations of all origins that a node has applied.
 fn operations(world: &World) -> u64 {
-    let written = NODES.map(|node| world.node(node).stats().presence.local_ops);
-    written.iter().sum()
+    let stats = world.node("n0").stats().presence;
+    stats.local_ops + stats.remote_ops
 }
 
-pub(super) fn leases(world: &World) -> usize {
-    let count = async |presence: headcount::ClusterPresence| {
-        presence.scard("headcount:leases:1").await.unwrap()
-    };
-    world.read("n0", count)
-}
-
-/// They are the lock's acquisition and release, the session and its removal, and a fence unless the
-/// node is the lock's home.
 #[test]
-fn a_seat_takes_under_five_operations_on_three_nodes() {
+fn taking_and_leaving_a_seat_replicates_two_operations() {
     const TABLES: u32 = 90;
-    run(0, Any, |world| {
+    run(cluster(), |world| {
+        world.run_for(secs(1));
         let before = operations(world);
         for node in NODES {
             visit(world, node, 0..TABLES);
-            world.run_for(secs(1));
         }
-        let written = operations(world) - before;
-        assert!(written < u64::from(3 * TABLES * 5), "{written} operations");
+        world.run_for(secs(2));
+        assert_eq!(operations(world) - before, u64::from(3 * TABLES * 2));
     });
 }
 
 #[test]
-fn idle_nodes_write_nothing_and_their_next_seat_waits_for_no_timer() {
-    for requires in [Any, Majority] {
-        run(0, requires, |world| {
-            world.run_for(ROUND_TRIP);
-            assert_eq!(leases(world), 3);
-            world.run_for(IDLE);
-            let before = operations(world);
-            world.run_for(secs(2));
-            assert_eq!((leases(world), operations(world)), (0, before));
-            let slowest = visit(world, "n0", 0..10).into_iter().max().unwrap();
-            assert!(slowest < 6 * ROUND_TRIP, "{slowest:?} with {requires:?}");
-        });
-    }
+fn a_seat_takes_one_round_trip_while_seats_are_in_demand_and_two_otherwise() {
+    run(cluster(), |world| {
+        let [leader, follower, _] = leader_and_followers(world);
+        for pause_ms in [0, 130, 700, 3_000] {
+            world.run_for(Duration::from_millis(pause_ms));
+            assert_eq!(visit(world, follower, 0..10), 1);
+            assert_eq!(visit(world, leader, 0..10), 0);
+        }
+        world.run_for(IDLE);
+        assert_eq!(visit(world, follower, 0..10), 2);
+    });
 }
 
 #[test]
-fn a_paused_server_delays_only_the_seats_whose_home_it_is() {
-    const TABLES: u32 = 30;
-    let cases = [(false, secs(2)), (false, IDLE), (true, IDLE)];
-    for (seed, (was_replaced, idle)) in seeds(0..1).flat_map(|it| cases.map(|case| (it, case))) {
-        run(seed, Any, |world| {
-            if was_replaced {
-                world.run_for(IDLE);
-                world.pause("n1");
-                visit(world, "n0", 0..TABLES);
-                world.run_for(secs(5));
-                world.resume("n1");
-            }
-            world.run_for(idle);
-            let nodes = NODES.map(|it| NodeId::new(it).unwrap());
-            let is_on_n2 = |table: u32| {
-                let lock = format!("headcount:lock:1:headcount:seats:1:table:{table}");
-                rendezvous::home(lock.as_bytes(), nodes.iter()) == Some(&nodes[2])
+fn a_seat_waits_for_no_disk() {
+    let simulation = cluster().configure(|it| it.data_dir = Some("data".into()));
+    run(simulation, |world| {
+        let [_, follower, _] = leader_and_followers(world);
+        world.run_for(IDLE);
+        for node in NODES {
+            world.slow_disk(node, secs(2));
+        }
+        assert_eq!(visit(world, follower, 0..10), 2);
+        assert_eq!(visit(world, follower, 0..10), 1);
+    });
+}
+
+#[test]
+fn a_paused_follower_delays_no_seat() {
+    run(cluster(), |world| {
+        let [_, follower, paused] = leader_and_followers(world);
+        world.pause(paused);
+        for _ in 0..12 {
+            assert_eq!(visit(world, follower, 0..10), 1);
+            world.run_for(secs(1) / 2);
+        }
+    });
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn the_work_for_a_seat_depends_neither_on_its_players_sessions_nor_on_its_room() {
+    use headcount_presence::internal::visited_entries;
+
+    const CALLS: usize = 50;
+    let work = |sessions: usize, players: usize| {
+        run(cluster(), |world| {
+            let [_, follower, _] = leader_and_followers(world);
+            let sit = |world: &mut World, keys: Vec<String>| {
+                let sitting = spawn(world, follower, async move |node| {
+                    let room = node.roster::<()>("room");
+                    join_all(keys.iter().map(|it| room.try_track(it, &(), players + 1))).await
+                });
+                let seats = wait_for_task(world, sitting);
+                assert!(seats.iter().all(|it| matches!(it, Ok(Some(_)))));
+                world.run_for(secs(1));
+                seats
             };
-            let others: Vec<u32> = (0..TABLES).filter(|it| !is_on_n2(*it)).collect();
-            assert!(others.len() > 10);
-            world.pause("n2");
-            for table in others {
-                let time = visit(world, "n0", table..table + 1)[0];
-                assert!(time < 6 * ROUND_TRIP, "{time:?} after {idle:?}");
-            }
-        });
+            let _others = sit(world, (0..players).map(|it| it.to_string()).collect());
+            let _own = sit(world, vec!["ann".to_owned(); sessions]);
+            let before = visited_entries();
+            let _more = sit(world, vec!["ann".to_owned(); CALLS]);
+            visited_entries() - before
+        })
+    };
+    let small = work(20, 20);
+    for large in [work(1_500, 20), work(20, 1_500)] {
+        // Background scans visit more of a larger store, but no call does.
+        assert!(large < small + 10 * 1_500, "{small} and {large}");
     }
 }

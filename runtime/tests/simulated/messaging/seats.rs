@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use headcount::HomeRequires::{self, Any, Majority};
 use headcount::presence::TryAgain;
 use headcount::roster::Guard;
-use headcount::{Error, Lock, Node};
+use headcount::{Error, Node};
 use headcount_simulations::{Simulation, World, seeds, with_state};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -16,14 +15,20 @@ use tokio::time::{sleep, timeout};
 use crate::inspect::secs;
 use crate::tasks::{spawn, wait_for_task};
 
-const NODES: [&str; 3] = ["n0", "n1", "n2"];
+pub(super) const NODES: [&str; 3] = ["n0", "n1", "n2"];
 const SEATS: usize = 6;
 
-fn cluster(seed: u64, requires: HomeRequires) -> Simulation {
-    let simulation = Simulation::of(NODES)
+fn cluster(seed: u64) -> Simulation {
+    Simulation::of(NODES)
         .seed(seed)
-        .tick(Duration::from_millis(5));
-    simulation.configure(|config| config.home_requires = requires)
+        .tick(Duration::from_millis(5))
+}
+
+pub(super) fn leader_and_followers(world: &World) -> [&'static str; 3] {
+    let leader = world.node("n0").leader().unwrap();
+    let mut names = NODES;
+    names.sort_by_key(|it| *it != leader.as_str());
+    names
 }
 
 async fn sit(node: &Node, player: &str) -> Result<Option<Guard<()>>, Error> {
@@ -86,8 +91,8 @@ async fn come_and_go(node: Node, player: u32, mut random: SmallRng) {
 #[test]
 #[ignore = "slow"]
 fn thirty_callers_never_hold_more_than_six_seats_with_slow_links_and_cancellations() {
-    for (seed, requires) in seeds(0..2).flat_map(|it| [(it, Any), (it, Majority)]) {
-        cluster(seed, requires).run(|world| {
+    for seed in seeds(0..4) {
+        cluster(seed).run(|world| {
             world.start_all();
             world.run_for(secs(3));
             world.slow_link(
@@ -111,7 +116,7 @@ fn thirty_callers_never_hold_more_than_six_seats_with_slow_links_and_cancellatio
             let table = with_state(|table: &mut Table| std::mem::take(table));
             assert_eq!(table.most_players, SEATS, "seed {seed}");
             assert!(table.admissions > 3 * SEATS, "{}", table.admissions);
-            // No cancelled call has left a session or the lock behind.
+            // No cancelled call has left a session or a grant behind.
             world.heal();
             world.run_for(secs(2));
             assert_eq!(count(&rush(world, &NODES)), SEATS);
@@ -122,7 +127,7 @@ fn thirty_callers_never_hold_more_than_six_seats_with_slow_links_and_cancellatio
 #[test]
 fn a_crash_frees_seats_and_a_restarted_node_gives_none_away() {
     for seed in seeds(0..2) {
-        cluster(seed, Any).run(|world| {
+        cluster(seed).run(|world| {
             world.start_all();
             let _crashed = rush(world, &["n0"]);
             world.crash("n0");
@@ -138,32 +143,26 @@ fn a_crash_frees_seats_and_a_restarted_node_gives_none_away() {
 }
 
 #[test]
-fn a_partition_can_overfill_a_roster_which_then_admits_and_evicts_nobody() {
-    // With `majority`, the minority admits nobody, but the seats of its players are given away.
-    for (requires, minority_admits) in [(Any, SEATS - 2), (Majority, 0)] {
-        cluster(1, requires).run(|world| {
-            world.start_all();
-            let early = spawn(world, "n0", async |node| {
-                [sit(&node, "ann").await, sit(&node, "bob").await].map(|it| it.unwrap().unwrap())
-            });
-            let _early = wait_for_task(world, early);
-            world.partition(&["n0"], &["n1", "n2"]);
-            world.run_for(secs(12));
-            let (minority, majority) = (rush(world, &["n0"]), rush(world, &["n1", "n2"]));
-            assert_eq!(
-                (count(&minority), count(&majority)),
-                (minority_admits, SEATS)
-            );
-
-            world.heal();
-            world.settle();
-            assert_eq!(count(&rush(world, &NODES)), 0);
-            for node in NODES {
-                let players = world.node(node).immediate().presence_count("table");
-                assert_eq!(players.unwrap().players, 2 + minority_admits + SEATS);
-            }
+fn a_minority_admits_nobody_and_loses_the_seats_that_the_majority_has_given_away() {
+    cluster(1).run(|world| {
+        world.start_all();
+        let early = spawn(world, "n0", async |node| {
+            [sit(&node, "ann").await, sit(&node, "bob").await].map(|it| it.unwrap().unwrap())
         });
-    }
+        let _early = wait_for_task(world, early);
+        world.partition(&["n0"], &["n1", "n2"]);
+        world.run_for(secs(12));
+        let (minority, majority) = (rush(world, &["n0"]), rush(world, &["n1", "n2"]));
+        assert_eq!((count(&minority), count(&majority)), (0, SEATS));
+
+        world.heal();
+        world.settle();
+        assert_eq!(count(&rush(world, &NODES)), 0);
+        for node in NODES {
+            let players = world.node(node).immediate().presence_count("table");
+            assert_eq!(players.unwrap().players, SEATS);
+        }
+    });
 }
 
 #[test]
@@ -186,7 +185,7 @@ fn a_seat_is_free_when_its_end_returns_on_a_server_that_has_just_become_ready() 
 
 #[test]
 fn over_a_slow_link_a_seat_is_free_when_its_end_returns() {
-    cluster(1, Any).run(|world| {
+    cluster(1).run(|world| {
         world.start_all();
         let mut seated = rush(world, &["n0"]).remove(0);
         world.slow_link(
@@ -204,7 +203,7 @@ fn over_a_slow_link_a_seat_is_free_when_its_end_returns() {
 
 #[test]
 fn the_end_of_a_seat_fails_without_a_confirmation() {
-    let simulation = cluster(1, Any).configure(|it| it.limits.subscribe_wait = secs(1) / 20);
+    let simulation = cluster(1).configure(|it| it.limits.subscribe_wait = secs(1) / 20);
     simulation.run(|world| {
         world.start_all();
         let mut seated = rush(world, &["n0"]).remove(0);
@@ -242,26 +241,18 @@ fn enter(
     })
 }
 
-/// Takes the table's lock on `n2`, which delays all admissions.
-fn lock_table(world: &mut World) -> Lock {
-    let locking = spawn(world, "n2", async |node| {
-        node.lock("headcount:seats:1:table").await
-    });
-    wait_for_task(world, locking).unwrap()
-}
-
 fn players(world: &World) -> usize {
     let count = world.node("n1").immediate().presence_count("table");
     count.unwrap().players
 }
 
 /// How many round trips a crowd on all nodes takes to enter a room that is one seat too small.
-fn round_trips_of_a_crowd(requires: HomeRequires, callers_per_node: usize) -> u128 {
+fn round_trips_of_a_crowd(callers_per_node: usize) -> u128 {
     const ONE_WAY: Duration = Duration::from_millis(20);
-    let simulation = cluster(1, requires).latency(ONE_WAY..ONE_WAY + Duration::from_millis(1));
+    let simulation = cluster(1).latency(ONE_WAY..ONE_WAY + Duration::from_millis(1));
     simulation.run(|world| {
         world.start_all();
-        // A node's first admission also acquires its lease.
+        // The leader's first admission also acquires its lease.
         drop(rush(world, &NODES));
         world.run_for(secs(1));
         let limit = NODES.len() * callers_per_node - 1;
@@ -270,43 +261,39 @@ fn round_trips_of_a_crowd(requires: HomeRequires, callers_per_node: usize) -> u1
         let seats = tasks.map(|it| wait_for_task(world, it).unwrap());
         assert_eq!(seats.iter().flatten().flatten().count(), limit);
         let round_trips = world.now().saturating_sub(began).as_millis() / (2 * ONE_WAY).as_millis();
-        println!("{requires:?}: {limit} seats in {round_trips} round trips");
+        println!("{limit} seats in {round_trips} round trips");
         round_trips
     })
 }
 
 #[test]
-fn a_crowd_of_99_shares_its_round_trips() {
-    assert!(round_trips_of_a_crowd(Any, 33) <= 12);
-    assert!(round_trips_of_a_crowd(Majority, 33) <= 20);
+fn a_crowd_of_99_shares_one_round_trip() {
+    assert!(round_trips_of_a_crowd(33) <= 1);
 }
 
 #[test]
 #[ignore = "slow"]
 fn twenty_thousand_callers_enter_one_room_at_once() {
-    assert!(round_trips_of_a_crowd(Any, 6_667) <= 100);
+    assert!(round_trips_of_a_crowd(6_667) <= 10);
 }
 
 #[test]
-fn another_node_gets_its_turn_after_1024_requests() {
-    cluster(1, Any).run(|world| {
+fn a_crowd_on_one_node_does_not_delay_a_caller_on_another() {
+    let latency = Duration::from_millis(20);
+    cluster(1).latency(latency..latency).run(|world| {
         world.start_all();
-        let lock = lock_table(world);
-        let tasks = [("n0", 1025), ("n1", 1)].map(|(node, callers)| {
-            let task = enter(world, node, vec![1025; callers]);
-            world.run_for(secs(1));
-            task
-        });
-        drop(lock);
+        let [_, first, second] = leader_and_followers(world);
+        let tasks = [(first, 2049), (second, 1)]
+            .map(|(node, callers)| enter(world, node, vec![2049; callers]));
         let [crowd, single] = tasks.map(|it| wait_for_task(world, it).unwrap());
-        assert_eq!(crowd.iter().flatten().count(), 1024);
+        assert!(crowd[..2048].iter().all(Option::is_some) && crowd[2048].is_none());
         assert!(single[0].is_some());
     });
 }
 
 #[test]
 fn a_caller_that_is_not_polled_holds_only_its_seat_until_it_is_dropped() {
-    cluster(1, Any).run(|world| {
+    cluster(1).run(|world| {
         world.start_all();
         drop(rush(world, &NODES));
         for (name, polled_ms) in NODES
@@ -330,33 +317,38 @@ fn a_caller_that_is_not_polled_holds_only_its_seat_until_it_is_dropped() {
 }
 
 #[test]
-fn waiters_for_a_held_lock_are_refused_cancelled_timed_out_or_closed_and_take_no_seat() {
-    cluster(1, Any).run(|world| {
+fn calls_that_wait_for_the_leader_are_refused_cancelled_timed_out_or_closed_and_take_no_seat() {
+    let simulation = cluster(1).configure(|it| it.limits.home_wait = secs(1));
+    simulation.run(|world| {
         world.start_all();
-        let lock = lock_table(world);
-        let [refused, cancelled, late] = [1, 2, 2].map(|limit| enter(world, "n0", vec![limit]));
-        world.run_for(secs(1));
-        cancelled.abort();
-        let tracking = spawn(world, "n2", async |node| {
+        let [leader, node, other] = leader_and_followers(world);
+        let tracking = spawn(world, node, async |node| {
             node.roster("table").track("ann", &()).await
         });
         let _ann = wait_for_task(world, tracking).unwrap();
-        assert!(wait_for_task(world, refused).unwrap()[0].is_none());
-
+        world.pause(leader);
+        let late = enter(world, node, vec![2]);
+        world.run_for(secs(1) / 2);
         // Each request has a `home_wait` of its own.
-        let patient = enter(world, "n0", vec![2]);
+        let [refused, cancelled, patient] = [1, 2, 2].map(|limit| {
+            world.run_for(secs(1) / 20);
+            enter(world, node, vec![limit])
+        });
+        cancelled.abort();
         let error = wait_for_task(world, late).unwrap_err();
         assert_eq!(error, Error::TryAgain(TryAgain::SeatNotDecided));
         assert!(error.to_string().contains("seat"), "{error}");
-        assert_eq!(players(world), 1);
-        drop(lock);
-        assert!(wait_for_task(world, patient).unwrap()[0].is_some());
+        world.resume(leader);
+        assert!(wait_for_task(world, refused).unwrap()[0].is_none());
+        let seat = wait_for_task(world, patient).unwrap();
+        world.run_for(secs(1) / 4);
+        assert!(seat[0].is_some() && players(world) == 2);
 
-        let _lock = lock_table(world);
-        let node = world.node("n0");
-        let closed = spawn(world, "n1", async move |_| sit(&node, "bob").await);
-        world.run_for(secs(1));
-        world.crash("n0");
+        world.pause(leader);
+        let crashing = world.node(node);
+        let closed = spawn(world, other, async move |_| sit(&crashing, "bob").await);
+        world.run_for(secs(1) / 4);
+        world.crash(node);
         assert_eq!(wait_for_task(world, closed).unwrap_err(), Error::Closed);
     });
 }

@@ -5,4 +5,5 @@ mod presence_inspect;
 mod presence_queries;
 mod reconnect_windows;
 mod returning_nodes;
+mod seats;
 mod tracking;
