@@ -84,6 +84,23 @@ fn a_lock_opens_within_five_seconds_after_a_silent_loss() {
     }
 }
 
+/// The others then apply its last renewal only after the election.
+#[test]
+#[ignore = "slow"]
+fn a_leader_that_is_lost_at_any_step_of_a_renewal_frees_its_lock_within_five_seconds() {
+    for step in 0..50 {
+        cluster(1, 3).tick(secs(1) / 200).run(|world| {
+            let _locks = start(world);
+            world.run_for(secs(step) / 200);
+            let ([leader, next, _], began) = (leader_first(world), world.now());
+            world.pause(leader);
+            let _next = hold(world, next, leader);
+            let took = world.now().saturating_sub(began);
+            assert!(took < secs(5), "{step}: {took:?}");
+        });
+    }
+}
+
 #[test]
 fn a_generation_that_lacks_the_last_renewals_waits_for_their_lease() {
     cluster(1, 3).run(|world| {

@@ -4,6 +4,7 @@
 //! protocol.
 
 mod absences;
+mod observation;
 mod renewal;
 
 use std::any::{Any, TypeId};

@@ -5,7 +5,7 @@
 //! unchanged for that duration, and it uses `compare_and_set` on that value. The holder therefore
 //! stops using the lease before it is revoked, regardless of clock offsets.
 //!
-//! The holder measures that duration by both the monotonic and the wall clock, because the monotonic
+//! The holder measures durations by both the monotonic and the wall clock, because the monotonic
 //! clock stops while the machine is suspended.
 //!
 //! The lease of a node that has exited is revoked at once. A refused connection is no evidence of that.
@@ -36,6 +36,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Leases;
+use super::observation::Observation;
 use crate::lock::reassert_locks;
 use crate::store::Store;
 
@@ -112,6 +113,14 @@ impl Drop for EndOnDrop {
 struct Deadline {
     monotonic: Instant,
     wall: WallMs,
+}
+
+impl Deadline {
+    /// At least the milliseconds since an earlier one, by either clock.
+    fn ms_since(self, earlier: Self) -> u64 {
+        let monotonic = (self.monotonic - earlier.monotonic).as_millis() as u64;
+        monotonic.max(self.wall.0.saturating_sub(earlier.wall.0)) + 1
+    }
 }
 
 impl LeaseTerm {
@@ -323,7 +332,7 @@ impl Leases {
 
     /// Renews the lease until the term expires, is revoked, or is no longer used.
     async fn renew(&self, term: &Arc<LeaseTerm>, mut deadline: Deadline) -> TermEnd {
-        let mut count = 0;
+        let (mut age_ms, mut attempted) = (0, deadline);
         let mut used_at = Instant::now();
         loop {
             let due = deadline.monotonic + RENEW_INTERVAL - self.state.duration;
@@ -344,9 +353,9 @@ impl Leases {
             if self.state.end_if_unused(term, &mut used_at) {
                 return TermEnd::Unused;
             }
-            count += 1;
             let next = self.state.deadline_from_now();
-            let (key, new) = (lease_key(&term.name), self.encode_lease(count));
+            age_ms += next.ms_since(std::mem::replace(&mut attempted, next));
+            let (key, new) = (lease_key(&term.name), self.encode_lease(age_ms));
             let renewal = (self.store).compare_and_set(key, Some(&old), Some(new.as_bytes()));
             if timeout_at(deadline.monotonic, renewal).await == Ok(Ok(true)) && term.extend(next) {
                 deadline = next;
@@ -357,9 +366,9 @@ impl Leases {
     }
 
     /// Builds a lease value. It includes the duration, because nodes may have different settings.
-    fn encode_lease(&self, count: u64) -> String {
+    fn encode_lease(&self, age_ms: u64) -> String {
         format!(
-            "{} {count} {}",
+            "{} {age_ms} {}",
             self.state.duration.as_millis() + 1,
             self.me.as_str()
         )
@@ -378,7 +387,7 @@ impl Leases {
     }
 
     async fn revoke_stale_leases(&self) {
-        let mut seen: BTreeMap<String, (Option<Bytes>, Instant)> = BTreeMap::new();
+        let mut seen: BTreeMap<String, Observation> = BTreeMap::new();
         let mut lost_writes_at = None;
         loop {
             let mut before = std::mem::take(&mut seen);
@@ -387,20 +396,14 @@ impl Leases {
                 before.clear();
             }
             for term in terms(&self.store) {
-                let value = self.lease_value(&term);
-                let same = before.remove(&term).filter(|(old, _)| *old == value);
-                seen.insert(term, same.unwrap_or_else(|| (value, Instant::now())));
+                let observation = Observation::new(self.lease_value(&term), before.remove(&term));
+                seen.insert(term, observation);
             }
-            let duration = |value: &Option<Bytes>| {
-                value
-                    .as_deref()
-                    .and_then(parse_duration)
-                    .unwrap_or(self.state.duration)
-            };
-            let stale = seen.iter().filter(|(term, (value, since))| {
-                since.elapsed() > duration(value) || self.has_holder_exited(term, value.as_deref())
+            let stale = seen.iter().filter(|(term, it)| {
+                it.has_expired(self.state.duration)
+                    || self.has_holder_exited(term, it.value.as_deref())
             });
-            join_all(stale.map(|(term, (value, _))| self.revoke_lease(term, value.clone()))).await;
+            join_all(stale.map(|(term, it)| self.revoke_lease(term, it.value.clone()))).await;
             tokio::select! {
                 biased;
                 () = self.state.members_changed.notified() => {}
@@ -474,14 +477,4 @@ pub fn parse_origin(term: &str) -> Option<Origin> {
 
 fn parse_holder(value: &[u8]) -> Option<&str> {
     str::from_utf8(value).ok()?.splitn(3, ' ').nth(2)
-}
-
-fn parse_duration(value: &[u8]) -> Option<Duration> {
-    str::from_utf8(value)
-        .ok()?
-        .split(' ')
-        .next()?
-        .parse()
-        .ok()
-        .map(Duration::from_millis)
 }
