@@ -4,7 +4,7 @@
 //! Leases and actors rely on every committed write, and on there being one leader. Such a generation
 //! can break either assumption, and they compensate for that.
 
-use headcount_cluster::{NodeId, WallMs};
+use headcount_cluster::WallMs;
 
 use super::succession::may_proceed;
 use crate::format::consensus::Generation;
@@ -41,13 +41,11 @@ impl State {
         }
         let status = self.status();
         let participants = self.participants(&status);
-        let is_absent = |id, name: &NodeId| {
-            !self.consensus.retired.contains(name)
-                && participants.iter().all(|it| it.status.id != id)
-        };
-        let may_lack_writes = self.consensus.known.exists()
-            && self.configurations().any(|it| it.is_quorum(is_absent));
-        let has_proceeded = may_proceed(&participants) || !self.consensus.forgotten.is_empty();
+        let may_lack_writes =
+            self.consensus.known.exists() && !self.has_half_of_logs(&participants);
+        // A voter whose log has been taken over is forgotten too, but it cannot be running.
+        let has_proceeded = may_proceed(&participants)
+            || !self.consensus.forgotten.is_subset(&self.consensus.retired);
         let history = &mut self.consensus.history;
         if may_lack_writes {
             history.lost_writes_at = Some(now);

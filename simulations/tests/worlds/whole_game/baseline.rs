@@ -18,7 +18,7 @@ const PERMANENT: [&str; 15] = [
     "saved:1:janitor:",
     "awarded:1:",
     "disks",
-    "early:1:",
+    "epoch_floor:1:",
     "history:",
     "hosts:1",
     "identity:1",

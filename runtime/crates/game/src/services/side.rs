@@ -34,20 +34,21 @@ pub(crate) struct SideHistory {
     /// The nodes that have been running ever since this one joined. `None` while it is joining.
     constant_nodes: Option<BTreeSet<NodeId>>,
     lacks_majority_since: Option<Instant>,
-    /// The last moment of an outage.
+    /// The last moment of an outage. A restart from a file ends one.
     outage_at: Option<Instant>,
 }
 
 impl SideHistory {
     /// Call it before the data of any peer arrives.
     pub(super) fn new(store: &Store, me: &NodeId) -> Self {
+        let has_loaded_file = store.read(|view| view.is_registered_as_persistent(me));
         Self {
-            has_loaded_file: store.read(|view| view.is_registered_as_persistent(me)),
+            has_loaded_file,
             started_at: store.now(),
             ready_at: None,
             constant_nodes: None,
             lacks_majority_since: None,
-            outage_at: None,
+            outage_at: has_loaded_file.then(Instant::now),
         }
     }
 

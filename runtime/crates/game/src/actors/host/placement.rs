@@ -407,7 +407,12 @@ impl ActorHost {
         let Some(term) = self.kind.services.term() else {
             return Ok(true);
         };
-        let new = self.new_claim(&term, old.epoch, old.creation_id.clone());
+        // A successor may have been lost with its claim, after it has used a higher epoch.
+        let epoch = match epochs::highest(&self.kind, &cell.id) {
+            highest if highest > old.epoch => epochs::after(highest),
+            _ => old.epoch,
+        };
+        let new = self.new_claim(&term, epoch, old.creation_id.clone());
         let is_claimed = self
             .kind
             .swap_claim(&cell.id, Some(old), Some(&new))
@@ -424,7 +429,7 @@ impl ActorHost {
             // If the other side has ended the actor, this claim survives the heal, and so must its
             // snapshot. The next host would otherwise begin it blank.
             if self.kind.services.store.proceeded_at().is_some() {
-                drop(self.kind.rewrite_snapshot(&new));
+                drop(self.kind.rewrite_snapshot(old));
             }
             cell.resume(new, term);
         }

@@ -11,7 +11,7 @@
 //! 2. A side that was serving wins against one that has just been restarted, or had no leader.
 //! 3. The side that has gone longer without proceeding wins. That is the one that has kept its majority.
 //! 4. The side with more nodes wins. A node that starts empty during the heal belongs to no side.
-//! 5. If both sides have created the actor, the one that has run for longer wins.
+//! 5. The side that has run for longer wins. A process forgets at a restart that it has proceeded.
 //!
 //! If both sides have created the actor, 2 and 3 count only together, because a side that has
 //! proceeded may have started empty.
@@ -124,6 +124,7 @@ impl Conflict {
             let lacks_a_vote = !votes.contains_key(&it.node);
             let side = votes_for(it);
             let proceeded_at = side.iter().filter_map(|vote| vote.proceeded_at).max();
+            let oldest = side.iter().map(|vote| Reverse(vote.started_at)).max();
             let members = || side.iter().filter_map(|vote| vote.membership);
             let has_kept_majority =
                 members().max() == Some(SideMembership::Serving) && proceeded_at < latest;
@@ -132,10 +133,11 @@ impl Conflict {
                 (has_kept_majority || !is_created_twice)
                     .then(|| (members().max(), Reverse(proceeded_at))),
                 members().count(),
-                is_created_twice.then(|| side.iter().map(|vote| Reverse(vote.started_at)).max()),
+                is_created_twice.then_some(oldest),
                 !it.is_doubtful,
                 lacks_a_vote,
                 side.len(),
+                oldest,
                 it.epoch,
                 it.to_string(),
             )

@@ -31,7 +31,8 @@ pub(in crate::actors) fn after(epoch: u64) -> u64 {
 
 /// Stores the floor of a generation that may lack writes, for the hosts that took no part in it.
 pub(in crate::actors) fn record_lost_writes(kind: &ActorKind) -> Result<(), Error> {
-    match kind.services.store.lost_writes_at() {
+    let lost_writes_at = kind.services.store.lost_writes_at();
+    match lost_writes_at.filter(|_| !kind.is_matchmaker()) {
         Some(at) if floors(kind).iter().all(|floor| *floor < at.0) => raise_floor(kind, at.0),
         Some(_) | None => Ok(()),
     }
