@@ -116,6 +116,8 @@ fn hold(world: &mut World, node: &str) -> Lock {
 fn waiters_on_all_nodes_are_served_in_the_order_of_their_calls() {
     run_default(|world| {
         let held = hold(world, "n0");
+        // A node that does not see the holder yet asks the leader first, and enqueues only then.
+        world.run_for(secs(1));
         let nodes = ["n2", "n1", "n1", "n0", "n2", "n2", "n0", "n1", "n0"];
         let waiters = nodes.into_iter().zip('a'..);
         let tasks: Vec<_> = waiters

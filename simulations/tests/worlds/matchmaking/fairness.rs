@@ -1,5 +1,6 @@
 //! Seating in hosted matches: full and draining hosts, partitions, refusals and removals.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -9,6 +10,7 @@ use headcount::actors::{ActorError, Actors, Calls, Here, Hosted, MatchStatus, Ti
 use headcount_simulations::{Simulation, World};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::actors::tally::run_scenario;
@@ -228,7 +230,7 @@ fn a_draining_host_gets_new_players_only_while_no_other_has_room() {
 }
 
 #[test]
-fn a_matchmaker_that_was_just_cut_off_seats_nobody_from_the_other_side() {
+fn a_matchmaker_that_was_just_cut_off_seats_nobody_until_the_heal() {
     run(|world| {
         let _hosting = host(world, "n0", 9);
         let queue = |world: &mut World, node, name: &'static str| {
@@ -236,16 +238,18 @@ fn a_matchmaker_that_was_just_cut_off_seats_nobody_from_the_other_side() {
                 games(&it).pool("duel", 2).queue(name, 0).await
             })
         };
-        let _far = queue(world, "n1", "far");
+        let far = queue(world, "n1", "far");
         world.run_for(secs(2));
         world.partition(&["n0"], &["n1", "n2"]);
-        for task in ["ann", "bob"].map(|name| queue(world, "n0", name)) {
-            assert!(
-                !wait_for_task(world, task)
-                    .unwrap()
-                    .players
-                    .contains(&"far".to_owned())
-            );
+        let tasks = ["ann", "bob", "cat"].map(|name| queue(world, "n0", name));
+        world.run_for(secs(8));
+        assert!(!far.is_finished() && !tasks.iter().any(JoinHandle::is_finished));
+        world.heal();
+        let mut matches = BTreeMap::new();
+        for task in tasks.into_iter().chain([far]) {
+            let seat = wait_for_task(world, task).unwrap();
+            *matches.entry(seat.players.clone()).or_insert(0) += 1;
         }
+        assert_eq!(Vec::from_iter(matches.into_values()), [2, 2]);
     });
 }

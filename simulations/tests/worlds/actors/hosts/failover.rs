@@ -207,8 +207,11 @@ fn a_host_warns_when_it_stops_waiting_for_newer_snapshots() {
 #[test]
 fn a_placement_with_a_lost_reply_leaves_no_actor_without_a_host() {
     run_default(|world| {
-        world.cut("n1", "n0");
-        let creating = spawn(world, "n0", async |node| {
+        // The leader commits the claims of `n1`, which receives no reply.
+        assert_eq!(world.node("n1").leader().unwrap().as_str(), "n0");
+        world.cut("n0", "n1");
+        world.cut("n1", "n2");
+        let creating = spawn(world, "n2", async |node| {
             let tallies = tallies(&node).timeout(secs(1));
             join_all((0..40).map(|id| tallies.create(id.to_string()))).await
         });

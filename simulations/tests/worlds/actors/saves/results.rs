@@ -243,8 +243,8 @@ fn a_host_that_is_alone_confirms_a_save_only_if_its_peers_have_crashed() {
                 fail(world, other);
             }
             world.run_for(secs(10));
-            let saved = divide(world, host, Divide(1.0, 2.0)).unwrap();
-            assert_eq!(saved.is_ok(), is_confirmed, "{saved:?}");
+            let saved = divide(world, host, Divide(1.0, 2.0));
+            assert_eq!(matches!(saved, Ok(Ok(_))), is_confirmed, "{saved:?}");
         });
     }
 }
