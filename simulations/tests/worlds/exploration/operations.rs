@@ -131,8 +131,11 @@ fn a_full_disk_fails_a_save_until_the_faults_end() {
         .tick(secs(1) / 10)
         .configure(|config| config.data_dir = Some("data".into()));
     let simulation = simulation.node(async |server| {
-        tokio::time::sleep(secs(8)).await;
-        server.presence().set("k", "v".repeat(100)).await?;
+        // A full disk refuses new data, so the unsaved write is a deletion.
+        let key = "k".repeat(200);
+        server.presence().set(&key, "v").await?;
+        tokio::time::sleep(secs(8).saturating_sub(server.now())).await;
+        assert_eq!(server.presence().del(&key).await, Ok(1));
         assert!(server.node().save(1, secs(2)).await.is_err());
         Ok(())
     });
