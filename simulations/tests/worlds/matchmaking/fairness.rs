@@ -250,6 +250,6 @@ fn a_matchmaker_that_was_just_cut_off_seats_nobody_until_the_heal() {
             let seat = wait_for_task(world, task).unwrap();
             *matches.entry(seat.players.clone()).or_insert(0) += 1;
         }
-        assert_eq!(Vec::from_iter(matches.into_values()), [2, 2]);
+        assert_eq!(matches.into_values().collect::<Vec<_>>(), [2, 2]);
     });
 }

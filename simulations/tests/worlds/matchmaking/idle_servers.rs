@@ -44,7 +44,8 @@ fn an_idle_offer_rarely_renews_its_matches_and_each_lasts_for_thirty_seconds() {
             assert_eq!(offer(world, &running), None);
         }
         let writes = world.node("n0").stats().presence.local_ops - before;
-        assert!(writes < 250, "{writes}");
+        // Four a second renew the lease. Renewing every match would take a thousand.
+        assert!(writes < 270, "{writes}");
 
         world.run_for(secs(29));
         assert!(matches!(status(world, "0"), MatchStatus::Matched(_)));

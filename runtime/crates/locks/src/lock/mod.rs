@@ -220,7 +220,7 @@ impl fmt::Debug for Lock {
 async fn term_or_refusal(leases: &Arc<Leases>) -> Result<Arc<LeaseTerm>, Error> {
     let waiting = async {
         loop {
-            leases.store.read(|view| view.check_majority())?;
+            leases.store.check_majority()?;
             if let Ok(term) = timeout(LEASE_WAIT, leases.wait_for_term()).await {
                 return term;
             }

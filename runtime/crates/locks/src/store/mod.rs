@@ -101,6 +101,7 @@ impl Store {
         is_ready() -> bool;
         running_nodes() -> BTreeSet<NodeId>;
         lacks_majority() -> bool;
+        check_majority() -> Result<(), Error>;
         lost_writes_at() -> Option<WallMs>;
         proceeded_at() -> Option<WallMs>;
         has_room() -> bool;

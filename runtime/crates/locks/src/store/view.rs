@@ -130,6 +130,15 @@ impl<'a> Writer<'a> {
         result
     }
 
+    /// Makes writes that every replica applies either all or not at all.
+    pub fn transaction(
+        &mut self,
+        write: impl FnOnce(&mut Writer<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let owner = self.owner;
+        (self.batch).transaction(|batch| write(&mut Writer::new(batch.reborrow(), owner)))
+    }
+
     pub fn hset(&mut self, key: &[u8], pair: [&[u8]; 2]) -> Result<(), Error> {
         self.batch.hset(self.owner, key, &pair).map(drop)
     }

@@ -106,7 +106,7 @@ impl ActorRouter {
                 sleep_until(retry_at).await;
             }
             if retry_at.max(Instant::now()) + RETRY_MARGIN >= deadline {
-                let refusal = self.kind.services.store.read(|view| view.check_majority());
+                let refusal = self.kind.services.store.check_majority();
                 let refusal = refusal.err().map(|it| it.to_string());
                 let outage = || {
                     let reason = refusal.or_else(|| describe_outage(&self.kind, id));

@@ -139,6 +139,24 @@ impl ActorKind {
             .setex(key, json::record(record), seconds)
     }
 
+    /// Writes one record for each of a group's tickets. A successor that had only some of them would
+    /// give the others a second match, so that is one transaction.
+    pub(crate) fn write_for_tickets(
+        &self,
+        prefix: &str,
+        tickets: &[Arc<str>],
+        record: &impl Serialize,
+        ttl: Duration,
+    ) -> Result<(), Error> {
+        let (record, seconds) = (json::record(record), ttl.as_secs() as i64);
+        let mut keys = tickets.iter().map(|ticket| self.key(prefix, ticket));
+        self.services.store.write(|writer| {
+            writer.transaction(|it| {
+                keys.try_for_each(|key| it.setex(key.as_bytes(), record.as_bytes(), seconds))
+            })
+        })
+    }
+
     pub(crate) fn delete_record(&self, key: &str) {
         // This fails only if the node has stopped.
         drop(self.services.store.del(key));

@@ -395,13 +395,8 @@ impl Queue {
 
     /// Makes a hosted match the final offer of a group's tickets, also for the next matchmaker.
     pub(super) fn store_offer(&self, group: &Group, found: &Found) {
-        for id in &group.ids {
-            // Errors are ignored here: a node that is full logs that itself.
-            drop(
-                self.kind
-                    .write_record(&self.kind.key(OFFER_PREFIX, id), found, OFFER_TTL),
-            );
-        }
+        // Errors are ignored here: a node that is full logs that itself.
+        drop((self.kind).write_for_tickets(OFFER_PREFIX, &group.ids, found, OFFER_TTL));
     }
 
     fn update(&mut self, group: &Group, mut change: impl FnMut(&mut PendingTicket)) {

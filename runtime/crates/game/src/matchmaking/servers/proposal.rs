@@ -128,10 +128,7 @@ impl Proposal {
 
     fn store(&self, kind: &ActorKind, group: &Group) -> Result<(), Error> {
         kind.write_record(&kind.key(PROPOSAL_PREFIX, &self.id), self, PROPOSAL_TTL)?;
-        for ticket in &group.ids {
-            kind.write_record(&kind.key(PROPOSED_PREFIX, ticket), &self.id, POINTER_TTL)?;
-        }
-        Ok(())
+        kind.write_for_tickets(PROPOSED_PREFIX, &group.ids, &self.id, POINTER_TTL)
     }
 
     /// Replicates what `store` has written. Returns false if another matchmaker has taken over.
