@@ -62,7 +62,9 @@ fn a_lock_opens_within_a_second_whichever_voters_are_killed_with_its_holder() {
         cluster(1, 3).tick(secs(1) / 200).run(|world| {
             let _locks = start(world);
             let (nodes, began) = (leader_first(world), world.now());
-            victims.iter().for_each(|it| world.crash(nodes[*it]));
+            for victim in victims {
+                world.crash(nodes[*victim]);
+            }
             let _next = hold(world, nodes[survivor], nodes[victims[0]]);
             let took = world.now().saturating_sub(began);
             assert!(took < secs(1), "{victims:?}: {took:?}");
@@ -129,12 +131,12 @@ fn the_holder_on_the_side_that_has_kept_its_majority_keeps_the_lock() {
             world.run_for(secs(1));
             world.partition(&[lone], &[leader, holder]);
             world.run_for(PROCEED_TIME);
-            let lost = hold(world, lone, "boss");
+            let second = hold(world, lone, "boss");
             heal(world);
             assert!(!loss.is_finished());
-            assert!(!is_held(world, lone, &lost));
+            assert!(!is_held(world, lone, &second));
 
-            drop(lost);
+            drop(second);
             let next = spawn(world, lone, async |node| node.lock("boss").await);
             world.run_for(secs(1));
             assert!(!next.is_finished());
