@@ -4,7 +4,7 @@
 //! It checks leaves from a connected cluster with no other faults. The leaving node sends a leave
 //! message on each link after all of its writes, and its peers drop its ephemeral entries. (A node
 //! that is merely silent stays Down for the whole grace period instead.) A leave is not checked if
-//! the leaving node may have an unanswered pop at a home node that it considers Down, or while the
+//! the leaving node may have an unanswered pop at a leader that it considers Down, or while the
 //! majority is lost, because the leave waits for the pop's outcome. It may take longer if the node
 //! holds a message for one that has lost power, because that looks like a partition.
 
@@ -81,7 +81,7 @@ fn check_leave(stability: &Stability, history: &History, leaver: &Process, verdi
         || leaver.from + ISOLATION_MS > left_at
         || is_killed(history, leaver.node, left_at, after.at)
         || !before.is_connected()
-        || awaits_down_home(history, leaver, before)
+        || awaits_down_leader(history, leaver, before)
         || awaits_majority(history, leaver, before)
         || !stability.is_undisturbed(left_at - ISOLATION_MS, after.at)
     {
@@ -165,7 +165,7 @@ fn has_published_for(history: &History, leaver: &Process, node: usize, lost_at: 
 }
 
 /// Whether the leaving node may have an unanswered pop at a node that it considers Down.
-fn awaits_down_home(history: &History, leaver: &Process, before: &Sample) -> bool {
+fn awaits_down_leader(history: &History, leaver: &Process, before: &Sample) -> bool {
     let considers_down = |sample: &&Sample, dead: Origin| {
         let observed = sample.nodes[leaver.node]
             .as_ref()

@@ -26,8 +26,7 @@ fn block_streams(from: usize, to: usize) -> Fault {
 }
 
 impl CoreWorld {
-    /// Acquires and releases locks with various home nodes, and returns the longest time that one
-    /// took, in ms.
+    /// Acquires and releases locks, and returns the longest time that one took, in ms.
     fn slowest_lock(&mut self, node: usize) -> u64 {
         let mut slowest = 0;
         for lock in 0..20 {
@@ -84,7 +83,7 @@ fn nodes_can_join_while_one_host_has_blocked_datagrams() {
 }
 
 #[test]
-fn a_host_with_blocked_streams_is_not_a_home_node_and_delays_no_peer() {
+fn a_host_with_blocked_streams_is_not_the_leader_and_delays_no_peer() {
     type Block = fn(&mut CoreWorld);
     let blocks: [Block; 3] = [
         |world| world.partition(&[HOST], &OTHERS, block_streams),

@@ -1,4 +1,5 @@
 mod blocked_protocols;
+mod exits;
 
 use std::cell::RefCell;
 use std::rc::Rc;
