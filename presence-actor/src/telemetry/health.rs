@@ -225,7 +225,7 @@ impl Condition {
             Self::RefusingClients => "the node turns new clients away",
             Self::CertificateInvalid => "clients reject the TLS certificate of the Redis port",
             Self::DiskSlow => {
-                "the disk is slow, which delays saves, and with `majority` can delay every write"
+                "the disk is slow, which delays saves, and on a voter can delay atomic commands"
             }
             Self::CredentialsNotLoaded => {
                 "the Redis port does not use its current ACL or TLS files"

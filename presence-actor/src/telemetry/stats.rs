@@ -107,7 +107,7 @@ pub struct Stats {
     pub differing_rows: u64,
     /// Counter: Raft elections in which this node was a candidate.
     pub elections: u64,
-    /// Counter: new Raft leaders, or with `any` new primaries, that this node has seen after its first.
+    /// Counter: new leaders that this node has seen after its first.
     pub leader_changes: u64,
     /// Gauge: bytes in the buffers of clients, which `max_client_memory_bytes` limits.
     pub client_memory_bytes: usize,

@@ -196,8 +196,8 @@ impl ReplyCache {
         &self,
         last: Option<ReplyKey>,
     ) -> impl Iterator<Item = (Origin, u64, &ReplyRecord)> {
-        let (caller, from) = last.map_or((Origin(0), Unbounded), |(caller, number, home)| {
-            (caller, Excluded((number, home)))
+        let (caller, from) = last.map_or((Origin(0), Unbounded), |(caller, number, term)| {
+            (caller, Excluded((number, term)))
         });
         let callers = self.callers.range(caller..);
         callers.flat_map(move |(origin, replies)| {

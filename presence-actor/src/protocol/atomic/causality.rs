@@ -144,7 +144,7 @@ impl State {
     }
 
     /// Orders a term's stream after the writes of earlier leaders, in its first round.
-    pub(crate) fn fence_earlier_homes(&mut self) {
+    pub(crate) fn fence_earlier_leaders(&mut self) {
         if self.atomic.causality.history.is_none() && !self.peers.is_empty() {
             let dots = self.begin_history();
             self.replica

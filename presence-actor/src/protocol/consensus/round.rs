@@ -187,7 +187,7 @@ impl State {
         self.notify_removed_expired();
         let savepoint = self.replica.begin_round(origin, now);
         let outcome = catch_unwind(AssertUnwindSafe(|| {
-            self.fence_earlier_homes();
+            self.fence_earlier_leaders();
             let chores = self.do_chores(budget, now);
             let remaining = self.execute_queued(budget, now);
             let result = execute(self);

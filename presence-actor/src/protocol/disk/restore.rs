@@ -4,7 +4,7 @@
 //! The result is the whole replica, including other nodes' ephemeral entries: the version vector
 //! covers them, so their absence would mean that they were removed. They stay hidden unless their
 //! owner turns out to be alive. The origins under which this node wrote the file are treated as
-//! Gone. Leases are not stored.
+//! Gone.
 
 use std::collections::{BTreeMap, VecDeque};
 

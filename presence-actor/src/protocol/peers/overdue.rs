@@ -20,7 +20,7 @@ use crate::telemetry::stalls::MAX_WORK_INTERVAL;
 /// How long a peer may owe an acknowledgement. It exceeds a round trip between most regions.
 pub const PATIENCE: Duration = Duration::from_millis(450);
 
-/// With `majority`, an acknowledgement can wait for commits, which take further round trips. A peer
+/// An acknowledgement can wait for commits, which take further round trips. A peer
 /// therefore also gets its latest round trip, up to this.
 const MAX_COMMIT_ALLOWANCE: Duration = Duration::from_millis(100);
 

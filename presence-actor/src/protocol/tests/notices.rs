@@ -8,7 +8,6 @@ use crate::protocol::Shortfall;
 use crate::protocol::monitoring::notices::MemoryPressure;
 use crate::protocol::replication::readiness::ReadyBy;
 use crate::protocol::{State, StateEvent};
-use crate::types::home_requires::HomeRequires;
 use crate::types::limits::Limits;
 
 fn drain_events(node: &mut State) -> Vec<StateEvent> {
@@ -74,11 +73,7 @@ fn memory_is_reported_when_it_becomes_low_full_and_available_again() {
 
 #[test]
 fn a_majority_is_reported_when_it_is_lost_and_regained() {
-    let limits = Limits {
-        home_requires: HomeRequires::Majority,
-        ..Limits::default()
-    };
-    let mut world = World::with_limits(3, &limits);
+    let mut world = World::new(3);
     drain_events(&mut world.nodes[0]);
     let absent: Vec<NodeId> = (1..3)
         .map(|node| world.members[node].node.clone())
@@ -92,7 +87,7 @@ fn a_majority_is_reported_when_it_is_lost_and_regained() {
         reason: crate::TryAgain::NoMajority {
             up: 1,
             known: 3,
-            absent: Vec::new(),
+            absent: vec!["n1".into(), "n2".into()],
         },
         absent,
         behind: vec![],
@@ -109,13 +104,7 @@ fn a_majority_is_reported_when_it_is_lost_and_regained() {
 
 #[test]
 fn calls_that_are_refused_for_lack_of_a_majority_are_counted() {
-    let mut world = World::with_limits(
-        3,
-        &Limits {
-            home_requires: HomeRequires::Majority,
-            ..Limits::default()
-        },
-    );
+    let mut world = World::new(3);
     for node in [1, 2] {
         world.mark_down(node);
     }

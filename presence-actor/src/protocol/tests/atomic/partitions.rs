@@ -259,7 +259,7 @@ fn a_joiner_counts_those_that_are_down() {
         let expected = Err(Error::TryAgain(TryAgain::NoMajority {
             up: 1,
             known: 3,
-            absent: vec!["n1".into(), "n2".into()],
+            absent: vec!["n0".into(), "n1".into()],
         }));
         assert_eq!(refused, Some(expected), "node {node}");
     }
@@ -283,7 +283,7 @@ fn a_joiner_counts_those_that_it_never_met() {
         Some(Err(Error::TryAgain(TryAgain::NoMajority {
             up: 1,
             known: 3,
-            absent: vec!["n1".into(), "n2".into()]
+            absent: vec!["n0".into(), "n1".into()]
         })))
     );
 }
@@ -300,16 +300,13 @@ fn a_joiner_does_not_count_those_that_left() {
         world.nodes[2].handle_member_gone(&members[leaver], GoneReason::Left, now);
     }
     world.run_rounds_on(&[2, joiner], 40);
-    assert_ne!(
-        world
-            .call(joiner, incr("q"))
-            .outcome()
-            .and_then(Result::err),
-        Some(Error::TryAgain(TryAgain::NoMajority {
-            up: 2,
-            known: 4,
-            absent: vec!["n1".into(), "n2".into()]
-        }))
+    let outcome = world.call(joiner, incr("q")).outcome();
+    assert!(
+        !matches!(
+            outcome,
+            Some(Err(Error::TryAgain(TryAgain::NoMajority { known: 4, .. })))
+        ),
+        "{outcome:?}"
     );
     world.run_rounds_on(&[2, joiner], 5);
     assert_eq!(world.nodes[joiner].peers.timed_out_count(), 0);
@@ -333,7 +330,7 @@ fn a_call_that_was_never_executed_fails_when_the_majority_is_lost() {
         let expected = Err(Error::TryAgain(TryAgain::NoMajority {
             up: 1,
             known: 3,
-            absent: vec!["n1".into(), "n2".into()],
+            absent: vec![format!("n{}", 1 - caller), "n2".into()],
         }));
         assert_eq!(call.outcome(), Some(expected), "caller {caller}");
         for back in [1 - caller, 2] {

@@ -151,7 +151,7 @@ impl Command {
         matches!(self, Del | Srem(_) | Hdel(_) | Expire(..=0) | Rpop | Lpop)
     }
 
-    /// Atomic commands on one key are never concurrent: the key's home executes them one at a time.
+    /// Atomic commands on one key are never concurrent: the leader executes them one at a time.
     fn is_atomic(self) -> bool {
         matches!(self, Rpop | Lpop)
     }

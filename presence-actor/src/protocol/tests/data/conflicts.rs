@@ -188,7 +188,7 @@ const CONFLICTS: &[Conflict] = &[
     },
     Conflict {
         pair: "pop / pop, `SET NX` / `SET NX`, `atomic()` increments",
-        result: "executed one at a time on the key's home node: see [atomic \
+        result: "executed one at a time on the leader: see [atomic \
                  commands](#atomic-commands)",
         cases: &[],
     },

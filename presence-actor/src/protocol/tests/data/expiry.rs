@@ -128,13 +128,12 @@ fn expired_keys_of_an_absent_node_are_not_rescanned_at_every_tick() {
         !world.nodes[1].keyspace.deadlines.is_due(now),
         "nothing is due until the membership changes"
     );
-    world.mark_gone_at(1, 0);
-    while world.nodes[1].work(now) {}
+    let lost = world.origin(0);
+    world.nodes[1].handle_member_exited(lost);
+    world.run_rounds(10);
     assert_eq!(world.nodes[1].stats().rows, 0, "now it is this node's task");
 }
 
-/// A node that is not ready leaves an expired key to its home. Once it is ready, it may be that
-/// home itself.
 #[test]
 fn keys_that_expired_before_a_joiner_was_ready_are_removed() {
     let mut world = without_logs_in_batches(2, SMALL);

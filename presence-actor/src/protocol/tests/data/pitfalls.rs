@@ -157,7 +157,7 @@ fn a_write_that_the_expiry_has_not_seen_expires_too() {
 }
 
 #[test]
-fn a_key_is_removed_by_its_home_when_the_origin_of_its_deadline_is_gone() {
+fn a_key_is_removed_by_the_leader_when_the_origin_of_its_deadline_is_gone() {
     let mut world = World::new(3);
     world.nodes[0]
         .replica

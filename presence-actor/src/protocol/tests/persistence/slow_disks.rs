@@ -1,4 +1,4 @@
-//! Slow disks with `majority`: one delays no command, and its node does not lead.
+//! Slow disks: one delays no command, and its node does not lead.
 
 use super::cluster::PersistentCluster;
 use super::majority::{cluster, increment, next_ticket, start};

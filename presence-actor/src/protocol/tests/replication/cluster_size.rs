@@ -28,10 +28,11 @@ fn ready_after(world: &mut World, rounds: usize) -> usize {
 #[test]
 fn readiness_is_delayed_so_that_a_running_node_can_find_the_new_ones() {
     let mut world = two_of_three();
+    // The first leader needs the third node, so each of the two also waits for its vote in vain.
     assert_eq!(
         [
             ready_after(&mut world, 10),
-            ready_after(&mut world, 10 + VOTE_TIMEOUT_ROUNDS as usize)
+            ready_after(&mut world, 10 + 2 * VOTE_TIMEOUT_ROUNDS as usize)
         ],
         [0, 2]
     );

@@ -4,7 +4,7 @@ use headcount_cluster::GoneReason;
 use headcount_cluster::primitives::timing::DISCOVERY_ROUNDS;
 
 use crate::protocol::State;
-use crate::protocol::replication::readiness::ReadyBy;
+use crate::protocol::replication::readiness::{ReadyBy, VOTE_TIMEOUT_ROUNDS};
 use crate::protocol::tests::world::{ROUND_MS, World, member};
 use crate::types::limits::Limits;
 
@@ -38,9 +38,12 @@ fn a_joiner_with_a_known_peer_starts_alone_only_once_that_peer_is_down() {
     state.handle_alone(tried.clone());
     assert!(state.ready().is_none(), "it is about to be linked");
     state.handle_member_down(&other, world.now);
-    world.now = world.now.plus_ms(ROUND_MS);
-    state.handle_gossip(world.now);
-    state.drive_atomic(world.now);
+    // It cannot elect itself, because that peer may be running.
+    for _ in 0..=VOTE_TIMEOUT_ROUNDS {
+        world.now = world.now.plus_ms(ROUND_MS);
+        state.handle_gossip(world.now);
+        state.drive_atomic(world.now);
+    }
     assert_eq!(state.ready(), Some(&ReadyBy::Alone { tried }));
 }
 

@@ -53,6 +53,8 @@ fn a_tool_does_not_keep_a_cluster_from_starting() {
     let tool = join_tool(&mut world);
     join(&mut world, "n2");
     assert!(world.nodes.iter().all(|it| it.ready().is_some()));
+    assert_eq!(world.nodes[tool].outage(), Some(Outage::NoLeader));
+    join(&mut world, "n3");
     assert_eq!(world.nodes[tool].outage(), None);
 }
 

@@ -209,7 +209,12 @@ proptest! {
 #[test]
 fn a_node_that_goes_down_is_reported_in_slices_although_keys_are_watched() {
     let sessions = 20 * SLICE_ENTRIES;
-    let mut world = World::new(2);
+    // With one voter, no term ends, which would sweep a further slice.
+    let limits = crate::Limits {
+        voters: ["n0".parse().unwrap()].into(),
+        ..crate::Limits::default()
+    };
+    let mut world = World::with_limits(2, &limits);
     for number in 0..sessions {
         let replica = &mut world.nodes[1].replica;
         let owner = if number % 2 == 0 {
