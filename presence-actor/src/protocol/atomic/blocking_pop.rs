@@ -164,14 +164,14 @@ impl State {
         outcome: Result<BlockingPopReply>,
     ) -> Option<Result<BlockingPopReply>> {
         let wait = self.atomic.blocking_pops.by_number.remove(&number)?;
-        self.unregister(number, wait.registration);
+        self.unregister(number, wait.registration.as_ref());
         self.wake_atomic();
         wait.reply_to.send(outcome).err()
     }
 
-    fn unregister(&mut self, number: u64, registration: Option<Registration>) {
+    fn unregister(&mut self, number: u64, registration: Option<&Registration>) {
         if let Some(Registration { leader, .. }) = registration {
-            self.send_atomic(leader, Frame::CancelWait { number });
+            self.send_atomic(*leader, Frame::CancelWait { number });
         }
     }
 
@@ -222,7 +222,7 @@ impl State {
             .map(|(number, wait)| (*number, wait.registration.take()))
             .collect();
         for (number, registration) in taken {
-            self.unregister(number, registration);
+            self.unregister(number, registration.as_ref());
         }
     }
 
@@ -301,7 +301,7 @@ impl State {
             Err(_) => {
                 wait.has_failed_claim = true;
                 let registration = wait.registration.take();
-                self.unregister(number, registration);
+                self.unregister(number, registration.as_ref());
             }
         }
         self.finish_if_timed_out(number);

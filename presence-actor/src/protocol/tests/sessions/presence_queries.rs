@@ -210,9 +210,9 @@ proptest! {
 fn a_node_that_goes_down_is_reported_in_slices_although_keys_are_watched() {
     let sessions = 20 * SLICE_ENTRIES;
     // With one voter, no term ends, which would sweep a further slice.
-    let limits = crate::Limits {
+    let limits = Limits {
         voters: ["n0".parse().unwrap()].into(),
-        ..crate::Limits::default()
+        ..Limits::default()
     };
     let mut world = World::with_limits(2, &limits);
     for number in 0..sessions {
