@@ -518,7 +518,7 @@ mod tests {
             }),
             ("voters", |c| c.voters = vec!["with space".into()]),
             ("voters", |c| {
-                c.voters = (0..32).map(|n| n.to_string()).collect()
+                c.voters = (0..32).map(|n| n.to_string()).collect();
             }),
             ("gossip_interval", |c| {
                 c.gossip_interval = Duration::from_millis(49);
