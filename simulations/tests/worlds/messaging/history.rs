@@ -188,9 +188,14 @@ fn a_message_survives_the_crash_of_its_publisher_right_after_the_reply() {
                 chat(&presence).publish("warm-up").await.unwrap();
                 chat(&presence).publish("last words").await.unwrap()
             });
-            let others = NODES.into_iter().filter(|it| *it != node);
-            let has_it = |other| chat(&world.presence(other)).recent(1).unwrap().pop();
-            assert!(others.filter_map(has_it).any(|last| last.id == id));
+            let others: Vec<&str> = NODES.into_iter().filter(|it| *it != node).collect();
+            world.partition(&[node], &others);
+            world.power_off(node);
+            // They may have it only in their logs, until they have elected a leader.
+            world.until("the others have the message", secs(10), |world| {
+                let last = |other| chat(&world.presence(other)).recent(1).unwrap().pop();
+                (others.iter()).all(|other| last(other).is_some_and(|it| it.id == id))
+            });
         });
     }
 }
