@@ -23,7 +23,7 @@ pub(super) fn compare(program: &str) -> Result<(), Unavailable> {
     compare_throughput("no disk", &[Server::replicated_redis(&[])?, cluster(&[])])?;
     let always = ["--appendonly", "yes", "--appendfsync", "always"];
     let redis = Server::replicated_redis(&always)?;
-    let with_disks = [("HEADCOUNT_DATA_DIR", &path)];
+    let with_disks = [("HEADCOUNT_DATA_DIR", &*path)];
     compare_throughput("disks", &[redis, cluster(&with_disks)])?;
     pause_follower(&cluster(&[]));
     Ok(())
