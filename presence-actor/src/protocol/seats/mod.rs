@@ -109,7 +109,7 @@ impl State {
             } => {
                 let missing = self.receive_observed_writes(from, observed);
                 self.with_seat_leader(|leader, state| {
-                    leader.handle(state, (from, conversation), body, missing, now)
+                    leader.handle(state, (from, conversation), body, missing, now);
                 });
             }
             SeatMessage::ToCaller { conversation, body } if is_from_leader => {

@@ -156,7 +156,9 @@ fn a_grant_counts_until_its_session_is_applied_and_its_player_counts_once() {
     assert_eq!(table.ask(0, "bob", 1).answer(), Some(false));
     let _second_tab = table.ask(2, "ann", 2);
     table.deliver(2, 0);
-    session.iter().for_each(|it| table.world.deliver_frame(it));
+    for frame in &session {
+        table.world.deliver_frame(frame);
+    }
     assert_eq!(table.ask(0, "bob", 2).answer(), Some(true));
     assert_eq!(table.ask(0, "cat", 2).answer(), Some(false));
 }
