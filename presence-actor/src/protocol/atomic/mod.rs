@@ -48,7 +48,6 @@ pub(crate) use self::leadership::Leader;
 use self::leadership::Leadership;
 use self::leave::LeaveStage;
 use self::list_removal::ClaimedElements;
-pub(crate) use self::observed_writes::ObservedWrites;
 use self::primary::PrimaryState;
 use self::queue::CallQueue;
 use self::requeue::Requeue;

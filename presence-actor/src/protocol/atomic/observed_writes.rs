@@ -9,22 +9,11 @@
 //! A link is ordered, so a request names only what has changed since the previous one on that link.
 //! The leader remembers what it still lacks of those, also if it did not execute that request.
 
-use std::collections::BTreeMap;
-
 use headcount_cluster::Origin;
 
 use crate::format::atomic::Dot;
 use crate::format::wire::WireVector;
 use crate::protocol::State;
-
-/// What the requests on one link have named.
-#[derive(Debug, Default)]
-pub(crate) struct ObservedWrites {
-    /// By this node, as the caller.
-    sent: BTreeMap<Origin, u64>,
-    /// By the peer, as far as this node had not applied them at its last request.
-    missing: BTreeMap<Origin, u64>,
-}
 
 impl State {
     /// The writes to name in a request that is sent to the leader now. Each of the two nodes' own

@@ -16,7 +16,6 @@ use crate::format::consensus::Status;
 use crate::format::dot::OriginIx;
 use crate::format::wire::{KeyDigests, KnownVersions, RedisRole, WireVector};
 use crate::protocol::Replica;
-use crate::protocol::atomic::ObservedWrites;
 use crate::protocol::peers::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::protocol::snapshot_scan::SnapshotScan;
 use crate::pubsub::Delivery;
@@ -157,6 +156,15 @@ pub(crate) struct PeerLink {
     pub(crate) partial_message: Vec<u8>,
     /// For the ordered stream, and for the bulk queue.
     pub(crate) fragments: [Fragments; 2],
+}
+
+/// The writes of third nodes that the atomic requests on one link have named.
+#[derive(Debug, Default)]
+pub(crate) struct ObservedWrites {
+    /// By this node, as the caller.
+    pub(crate) sent: BTreeMap<Origin, u64>,
+    /// By the peer, as far as this node had not applied them at its last request.
+    pub(crate) missing: BTreeMap<Origin, u64>,
 }
 
 /// A range of operations that a peer requested.
