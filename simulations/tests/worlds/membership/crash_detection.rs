@@ -88,7 +88,9 @@ fn atomic_commands_continue_within_a_second_of_any_kills() {
                 start(world);
                 count(world, survivor);
                 world.settle();
-                victims.iter().for_each(|victim| world.crash(victim));
+                for victim in victims {
+                    world.crash(victim);
+                }
                 let took = count(world, survivor);
                 assert!(took < limit, "{victims:?}: {took:?}");
                 assert_eq!(value(world, survivor, "7").as_deref(), Some("2"));
