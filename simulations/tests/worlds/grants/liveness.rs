@@ -114,17 +114,17 @@ pub(super) fn quorum(nodes: &Placement) -> usize {
 impl Probe<'_> {
     /// Why a side does not count as serving: a call has not succeeded, or nobody there has the lock.
     pub(super) fn failure(&self, side: &[Machine]) -> Option<String> {
-        let has_lock = self.history.holds.iter().any(|it| {
-            it.resource == Resource::Lock(QUEUED_LOCK)
-                && side.contains(&it.machine)
-                && it.until >= self.period.start
-        });
+        let mut holds = self.history.holds.iter();
+        let last_hold = holds
+            .rfind(|it| it.resource == Resource::Lock(QUEUED_LOCK) && side.contains(&it.machine));
+        let has_lock = last_hold.is_some_and(|it| it.until >= self.period.start);
         let mut calls = side.iter().flat_map(|it| PROBED.map(|call| (*it, call)));
         let failed = calls.find_map(|(machine, operation)| match self.call(machine, operation) {
             Some(call) => call.success().is_none().then(|| format!("{call:?}")),
             None => Some(format!("{machine} is not ready")),
         });
-        failed.or_else(|| (!has_lock).then(|| "the lock has no holder".to_owned()))
+        failed
+            .or_else(|| (!has_lock).then(|| format!("the lock has no holder since {last_hold:?}")))
     }
 
     /// Whether a command has succeeded on any of these nodes.

@@ -28,6 +28,9 @@ const VOTER_CHANGE_TIME: Duration = Duration::from_secs(2);
 /// How long a node may take to start or to leave.
 const LIFECYCLE_TIMEOUT: Duration = Duration::from_mins(1);
 
+/// How many of each node's log lines follow a violation.
+const REPORTED_LINES: usize = 6;
+
 struct Operator<'a> {
     cluster: Cluster<'a>,
     violations: Vec<Violation>,
@@ -504,6 +507,13 @@ impl Operator<'_> {
     fn report(&mut self, rule: &'static str, detail: String) {
         let now = self.cluster.world.now();
         self.cluster.log.push(format!("{now:?} VIOLATION: {rule}"));
+        let world = &*self.cluster.world;
+        for machine in world.running() {
+            let lines = world.log(machine);
+            let latest = &lines[lines.len().saturating_sub(REPORTED_LINES)..];
+            let line = format!("    {machine}: {}", latest.join(" | "));
+            self.cluster.log.push(line);
+        }
         self.violations.push(Violation::new(rule, detail));
     }
 
