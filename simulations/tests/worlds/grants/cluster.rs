@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -127,7 +128,10 @@ impl<'a> Cluster<'a> {
 
     /// Starts nodes on new machines, and returns those.
     pub(super) fn add(&mut self, count: usize) -> Vec<Machine> {
-        let added = Vec::from_iter(NAMES[self.created..][..count].iter().map(String::as_str));
+        let added: Vec<_> = NAMES[self.created..][..count]
+            .iter()
+            .map(String::as_str)
+            .collect();
         self.created += count;
         self.members.extend(&added);
         self.world.set_dns(SEED_NAME, &self.members);
@@ -153,7 +157,7 @@ impl<'a> Cluster<'a> {
 
     pub(super) fn start(&mut self, machines: &[Machine]) {
         for machine in machines {
-            self.note(format!("{machine} starts"));
+            self.note(&format!("{machine} starts"));
             self.world.boot(machine);
         }
         self.record_second_cluster();
@@ -161,7 +165,7 @@ impl<'a> Cluster<'a> {
 
     /// Ends a process. Unless it `returns`, its disk is lost too.
     pub(super) fn stop(&mut self, machine: Machine, stop: Stop, returns: bool) {
-        self.note(format!("{machine} stops: {stop:?}"));
+        self.note(&format!("{machine} stops: {stop:?}"));
         match stop {
             Stop::Kill => self.world.crash(machine),
             Stop::PowerLoss => self.world.power_off(machine),
@@ -175,7 +179,7 @@ impl<'a> Cluster<'a> {
 
     /// Makes a node begin a graceful leave.
     pub(super) fn leave(&mut self, machine: Machine) {
-        self.note(format!("{machine} leaves"));
+        self.note(&format!("{machine} leaves"));
         self.world.begin_leave(machine);
         self.record(Change::Leave);
         self.handle_end(machine);
@@ -193,7 +197,7 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) fn pause(&mut self, machines: &[Machine]) {
-        self.note(format!("{machines:?} are paused"));
+        self.note(&format!("{machines:?} are paused"));
         for machine in machines {
             self.world.pause(machine);
         }
@@ -203,7 +207,7 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) fn cut(&mut self, one: &[Machine], other: &[Machine], cut: Cut) {
-        self.note(format!("{one:?} are cut off from {other:?}: {cut:?}"));
+        self.note(&format!("{one:?} are cut off from {other:?}: {cut:?}"));
         match cut {
             Cut::Drop => self.world.partition(one, other),
             Cut::OneWay => self.world.partition_one_way(one, other),
@@ -232,7 +236,7 @@ impl<'a> Cluster<'a> {
 
     /// Ends all partitions and pauses.
     pub(super) fn heal(&mut self) {
-        self.note("all partitions and pauses end".to_owned());
+        self.note("all partitions and pauses end");
         self.world.heal();
         self.is_cut = false;
         for machine in std::mem::take(&mut self.paused) {
@@ -249,13 +253,13 @@ impl<'a> Cluster<'a> {
         let machine = self.rng.one(&self.started());
         for name in lost {
             let result = self.world.node(machine).forget(name);
-            self.note(format!("FORGET {name} on {machine}: {result:?}"));
+            self.note(&format!("FORGET {name} on {machine}: {result:?}"));
         }
     }
 
     /// Records that all members have been connected and serving for a while.
     pub(super) fn mark_healthy(&mut self) {
-        self.note(format!("healthy, and led by {:?}", self.leader()));
+        self.note(&format!("healthy, and led by {:?}", self.leader()));
         self.groups = vec![self.members.clone()];
         self.emptied.clear();
         for period in &mut self.faults.second_clusters {
@@ -310,7 +314,7 @@ impl<'a> Cluster<'a> {
         self.faults.changes.push((self.world.now(), change));
     }
 
-    pub(super) fn note(&mut self, action: String) {
+    pub(super) fn note(&mut self, action: &str) {
         self.last_action = self.world.now();
         tracing::info!("{action}");
         self.log.push(format!("{:?} {action}", self.last_action));
@@ -321,7 +325,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Makes all servers call at once, and waits for the replies. Returns when they were made.
-    pub(super) fn probe(&mut self) -> std::ops::Range<Duration> {
+    pub(super) fn probe(&mut self) -> Range<Duration> {
         let began = self.world.now();
         send(Beat::Probe);
         self.next_beat = began + BEAT_INTERVAL;
@@ -381,7 +385,7 @@ impl<'a> Cluster<'a> {
             .rev()
             .take_while(|it| it.began >= before);
         let served = recent.filter(|it| it.operation == Operation::Count && it.success().is_some());
-        let served = Vec::from_iter(served.map(|it| it.machine));
+        let served: Vec<_> = served.map(|it| it.machine).collect();
         drop(history);
         let started = self.started();
         if !started.is_empty() && without(&started, &served).is_empty() {

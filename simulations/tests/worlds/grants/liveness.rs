@@ -9,6 +9,8 @@
 //! Any other side fails at once. The checker does not ask which nodes vote: it requires only what holds
 //! for every choice that the cluster may have made.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use super::callers::{PROBED, QUEUED_LOCK};
@@ -49,7 +51,7 @@ pub(super) struct Electorate {
 /// The calls that all servers made at one moment.
 pub(super) struct Probe<'a> {
     pub(super) history: &'a History,
-    pub(super) period: std::ops::Range<Duration>,
+    pub(super) period: Range<Duration>,
 }
 
 impl Electorate {
@@ -88,17 +90,17 @@ impl Electorate {
 
 /// The largest sets of up to five nodes in which, with three zones, none has half.
 fn voter_choices(nodes: &Placement) -> Vec<Vec<Machine>> {
-    let zones = std::collections::BTreeSet::from_iter(nodes.iter().filter_map(|it| it.1));
+    let zones: BTreeSet<_> = nodes.iter().filter_map(|it| it.1).collect();
     let subsets = (0..1_u32 << nodes.len()).filter(|it| it.count_ones() as usize <= MAX_VOTERS);
     let subsets = subsets.map(|bits| {
         let chosen = (0..nodes.len()).filter(|index| bits >> index & 1 == 1);
-        Placement::from_iter(chosen.map(|index| nodes[index]))
+        chosen.map(|index| nodes[index]).collect::<Placement>()
     });
     let is_spread = |voters: &Placement| {
         let count = |zone| voters.iter().filter(|it| it.1 == Some(zone)).count();
         zones.len() < 3 || zones.iter().all(|zone| 2 * count(*zone) < voters.len())
     };
-    let choices = Vec::from_iter(subsets.filter(is_spread));
+    let choices: Vec<_> = subsets.filter(is_spread).collect();
     let size = choices.iter().map(Vec::len).max();
     let largest = choices.iter().filter(|it| Some(it.len()) == size);
     largest

@@ -3,7 +3,8 @@
 //! A seed generates a cluster of one to seven nodes and a few episodes of faults. The verdict depends
 //! only on those faults and on what callers saw.
 //!
-//! - `plan`: what a seed generates; `operator`: how each episode is played
+//! - `plan`: what a seed generates; `episodes`: the faults and the repair of each episode
+//! - `operator`: runs a plan, and probes who serves
 //! - `cluster`: the machines, and the faults that can be injected
 //! - `callers`: the game server on each node; `history`: what it saw
 //! - `safety`: the properties of a history; `faults`: the exceptions that the faults justify
@@ -12,6 +13,7 @@
 
 mod callers;
 mod cluster;
+mod episodes;
 mod faults;
 mod history;
 mod liveness;

@@ -120,7 +120,7 @@ fn assert_resumes(size: usize, scenario: impl FnOnce(&mut World) + Send) {
 }
 
 fn start(world: &mut World, nodes: Range<usize>) {
-    let names = Vec::from_iter(nodes.map(|it| format!("n{it}")));
+    let names: Vec<_> = nodes.map(|it| format!("n{it}")).collect();
     for name in &names {
         world.boot(name);
     }

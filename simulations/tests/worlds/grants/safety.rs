@@ -50,7 +50,10 @@ pub(super) fn check(history: &History, faults: &Faults) -> Vec<Violation> {
 }
 
 fn conflict(grants: &[Grant<'_>], operation: Operation, faults: &Faults) -> Option<String> {
-    let grants = Vec::from_iter(grants.iter().filter(|it| it.call.operation == operation));
+    let grants: Vec<_> = grants
+        .iter()
+        .filter(|it| it.call.operation == operation)
+        .collect();
     grants.iter().enumerate().find_map(|(index, later)| {
         let earlier = grants[..index].iter().find(|it| {
             later.contradicts(it)
@@ -81,7 +84,9 @@ fn excess_seat(history: &History, faults: &Faults) -> Option<String> {
     let is_certain = |it: &Hold, at| !faults.may_have_lost_seat(it.machine, it.requested, at);
     let is_seat = |it: &&Hold| matches!(it.resource, Resource::Room(_)) && is_certain(it, it.from);
     history.holds.iter().filter(is_seat).find_map(|hold| {
-        let rivals = Vec::from_iter(rivals(history, hold).filter(|it| is_certain(it, hold.from)));
+        let rivals: Vec<_> = rivals(history, hold)
+            .filter(|it| is_certain(it, hold.from))
+            .collect();
         (rivals.len() >= SEATS).then(|| format!("{rivals:?}, and {hold:?}"))
     })
 }
