@@ -73,7 +73,7 @@ impl State {
     /// The members whose exits this node reports while it has no leader, because the proposer of the
     /// next generation may have missed them.
     pub(super) fn exits_to_report(&self) -> Vec<Origin> {
-        let members = self.peers.iter().map(|(origin, _)| *origin);
+        let members = self.peers.values().map(|peer| peer.member.origin());
         members
             .filter(|origin| self.leader().is_none() && self.has_exited(*origin))
             .collect()

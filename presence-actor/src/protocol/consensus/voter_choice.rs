@@ -115,11 +115,12 @@ fn score<'a>(voters: impl Iterator<Item = &'a Candidate> + Clone) -> Score {
         Reverse(voters.clone().map(partners).sum())
     };
     let primaries = voters.clone().filter(|it| it.is_in_primary_mode).count();
+    let (pairs_in_one_zone, pairs_on_one_machine) = (pairs(SHARES_ZONE), pairs(SHARES_MACHINE));
     Score {
         needed_primaries: primaries.min(NEEDED_PRIMARIES),
-        disks: voters.clone().filter(|it| it.has_disk).count(),
-        pairs_in_one_zone: pairs(SHARES_ZONE),
-        pairs_on_one_machine: pairs(SHARES_MACHINE),
+        disks: voters.filter(|it| it.has_disk).count(),
+        pairs_in_one_zone,
+        pairs_on_one_machine,
         primaries,
     }
 }

@@ -207,7 +207,9 @@ fn survivors_await_the_disks_of_killed_voters_only_if_they_are_fewer_than_half()
     assert_ticket(&mut cluster, 2);
     start(&mut cluster, 0);
     assert_ticket(&mut cluster, 3);
-    [0, 2].into_iter().for_each(|node| kill(&mut cluster, node));
+    kill(&mut cluster, 0);
+    kill(&mut cluster, 2);
+    cluster.run_rounds(1);
     next_ticket(&mut cluster, 3).unwrap_err();
     let awaited = cluster.nodes[3].exited_voters_awaited_for_disks();
     assert_eq!(awaited, [0, 2].map(|it| cluster.members[it].node.clone()));
