@@ -63,7 +63,7 @@ pub use self::replication::startup_wait::StartupWait;
 pub use self::replication::write_mark::WriteMark;
 use self::returning_nodes::ReturningNodes;
 use self::seats::Seats;
-pub use self::tools::{Access, Outage};
+pub use self::tools::Outage;
 use self::topics::PubSub;
 use crate::format::dot::Owner;
 pub use crate::format::journal::Journal;

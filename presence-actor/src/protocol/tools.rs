@@ -8,15 +8,6 @@ use headcount_cluster::NodeId;
 
 use super::State;
 
-/// What a tool does with the cluster's data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Access {
-    /// `backup` and `export`.
-    Read,
-    /// `restore` and `import`.
-    Write,
-}
-
 /// Why a tool's replica may lack writes that the cluster has acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Outage {

@@ -290,7 +290,7 @@ impl Presence for AnyPresence {
         fn lrange(key: impl Arg, start: i64, stop: i64) -> Vec<Bytes>;
     }
 
-    // These wait for their home node anyway, and a pop that is cancelled must lose no element.
+    // These wait for the leader anyway, and a pop that is cancelled must lose no element.
     delegate! {
         may_be_delayed: false;
         fn rpop(key: impl Arg) -> Option<Bytes>;

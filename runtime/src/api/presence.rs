@@ -58,7 +58,7 @@
 //!
 //! # Atomic commands
 //! Counters are CRDTs, so two nodes that increment concurrently may both see the same result. An
-//! increment through [`atomic`](Presence::atomic) runs on the key's home node and is atomic across
+//! increment through [`atomic`](Presence::atomic) runs on the leader and is atomic across
 //! the cluster, as are pops, [`set_nx`](Presence::set_nx) and
 //! [`compare_and_set`](Presence::compare_and_set).
 //!

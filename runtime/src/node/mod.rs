@@ -382,8 +382,8 @@ impl Node {
     ///
     /// The node first redirects its clients to other nodes and completes pending calls and
     /// requests, for at most two seconds. It then rejects commands and ends blocked pops, sends its
-    /// peers the writes that they have not acknowledged, and hands its keys over to other home
-    /// nodes. Next it notifies its peers, which immediately remove its ephemeral entries. With a
+    /// peers the writes that they have not acknowledged, and hands over its leadership and its
+    /// vote. Next it notifies its peers, which immediately remove its ephemeral entries. With a
     /// `data_dir`, it finally brings its data file up to date.
     ///
     /// A node that has published or written before it was ready first waits for that, for up to four of

@@ -7,12 +7,14 @@ use std::process::ExitCode;
 use headcount::backup::{Backup, RestoreOptions, RestoreReport};
 use headcount::{Config, Node};
 use headcount_presence::internal::Database;
-use headcount_presence::protocol::{Access, Outage};
+use headcount_presence::protocol::Outage;
 use indicatif::HumanCount;
 use tracing::warn;
 
 use super::progress::{Progress, examples, print, quantity};
-use super::tool_node::{interrupted, listen_for_signals, load_config, with_node, with_writer};
+use super::tool_node::{
+    Access, interrupted, listen_for_signals, load_config, with_node, with_writer,
+};
 use crate::args::{BackupArgs, RestoreArgs};
 use crate::node::{CliError, failure};
 use crate::signals::Signals;

@@ -6,14 +6,13 @@ use std::process::ExitCode;
 use futures::{StreamExt as _, stream};
 use headcount::backup::Backup;
 use headcount_presence::internal::{Blob, Database, matches};
-use headcount_presence::protocol::Access;
 use headcount_presence::types::reserved_keys::{DEADLINES_KEY, PRESENCE_PREFIX};
 use headcount_redis::Export;
 use indicatif::HumanCount;
 
 use super::backup::{check_doubt, download, read};
 use super::progress::{Progress, examples, print, quantity};
-use super::tool_node::{interrupted, listen_for_signals, load_config, until_signal};
+use super::tool_node::{Access, interrupted, listen_for_signals, load_config, until_signal};
 use crate::args::ExportArgs;
 use crate::node::{CliError, failure};
 

@@ -10,11 +10,12 @@ use std::time::Duration;
 use headcount::backend::redis::ImportReport;
 use headcount::presence::Type;
 use headcount::{Ack, Import, Node, Presence as _};
-use headcount_presence::protocol::Access;
 use indicatif::HumanCount;
 
 use super::progress::{Progress, examples, print, quantity};
-use super::tool_node::{interrupted, listen_for_signals, load_config, until_signal, with_writer};
+use super::tool_node::{
+    Access, interrupted, listen_for_signals, load_config, until_signal, with_writer,
+};
 use crate::args::ImportArgs;
 use crate::node::{CliError, failure};
 

@@ -12,7 +12,7 @@ use headcount::{Node, NodeBuilder, NodeError};
 use headcount_cluster::StartError;
 use headcount_cluster::primitives::id::TOOL_PREFIX;
 use headcount_cluster::primitives::ports;
-use headcount_presence::protocol::{Access, Outage};
+use headcount_presence::protocol::Outage;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -25,6 +25,15 @@ use crate::signals::Signals;
 const CONVERGENCE_ROUNDS: u32 = 10;
 
 const OTHER_WRITER: &str = "another restore or import is running; try again when it has ended";
+
+/// What a tool does with the cluster's data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// `backup` and `export`.
+    Read,
+    /// `restore` and `import`.
+    Write,
+}
 
 /// Loads the settings. They may be those of a node on this machine, so its ports and files are not used.
 pub(crate) fn load_config(access: Access, flags: &ToolFlags) -> Result<Config, CliError> {

@@ -168,7 +168,8 @@ impl Machines {
         self.await_members();
     }
 
-    /// Waits until every node is linked with the other two, and with `majority` all three vote.
+    /// Waits until every node is linked with the other two, and all three vote if the old
+    /// cluster had voters.
     pub(super) fn await_members(&mut self) {
         for machine in &mut self.all {
             machine

@@ -17,7 +17,7 @@ const SIGNALS = ["SIGTERM", "SIGTERM", "SIGTERM", "SIGKILL"];
 const STALLED_JOBS = { lockDuration: 2000, stalledInterval: 500, maxStalledCount: 1000 };
 /**
  * BullMQ counts an error reply to a job's completion as a failed attempt. A crash of the primary causes such replies,
- * and so does a primary that a loaded machine stalls until its lease expires.
+ * and so does a primary that a loaded machine stalls until another node is elected.
  */
 const ATTEMPTS = 10;
 const FAILOVER_ERROR = /^(ERR the outcome is unknown|TRYAGAIN )/;
