@@ -66,7 +66,8 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) fn start_stopped(&mut self) {
-        let stopped = Vec::from_iter(MACHINES.into_iter().filter(|it| self.nodes[*it].is_none()));
+        let mut stopped = MACHINES.to_vec();
+        stopped.retain(|it| self.nodes[*it].is_none());
         for machine in stopped.iter().copied() {
             self.nodes[machine] = Some(self.spawn(machine));
         }

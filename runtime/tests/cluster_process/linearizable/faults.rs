@@ -118,7 +118,7 @@ impl Cluster<'_> {
     }
 
     fn block(&self, from: &[usize], to: &[usize], action: Action) {
-        let sources = Vec::from_iter(from.iter().copied().map(ip)).join(", ");
+        let sources = from.iter().copied().map(ip).collect::<Vec<_>>().join(", ");
         let verdicts: &[&str] = match action {
             Action::Drop => &["drop"],
             Action::Reject => &["reject"],

@@ -20,8 +20,11 @@ fn await_voters(nodes: &mut [Node]) {
     let count = nodes.len();
     for node in nodes {
         node.eventually("MEMBERS", "all nodes vote", |lines| {
-            let votes = |it: &&String| it.ends_with("  leader") || it.ends_with("  voter");
-            let voters = lines.iter().filter(votes).filter(|it| it.contains(" up "));
+            let has_role = |it: &&String| it.ends_with("  leader") || it.ends_with("  voter");
+            let voters = lines
+                .iter()
+                .filter(has_role)
+                .filter(|it| it.contains(" up "));
             voters.count() == count
         });
     }
