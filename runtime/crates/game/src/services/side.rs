@@ -15,7 +15,7 @@ const JOIN_TIME: Duration = Duration::from_secs(2);
 /// part of the heal.
 const OUTAGE_TIME: Duration = Duration::from_secs(20);
 
-/// How long after that the node still counts as having served nothing. It covers a vote.
+/// How long after an outage the node still counts as having served nothing. It covers a vote.
 const OUTAGE_MEMORY: Duration = Duration::from_secs(20);
 
 /// The greater one has the more recent saves.
@@ -36,6 +36,7 @@ pub(crate) struct SideHistory {
     lacks_majority_since: Option<Instant>,
     /// The last moment of an outage. A restart from a file ends one.
     outage_at: Option<Instant>,
+    proceeded_at: Option<WallMs>,
 }
 
 impl SideHistory {
@@ -48,6 +49,7 @@ impl SideHistory {
             ready_at: None,
             constant_nodes: None,
             lacks_majority_since: None,
+            proceeded_at: None,
             outage_at: has_loaded_file.then(Instant::now),
         }
     }
@@ -59,6 +61,10 @@ impl SideHistory {
             >= OUTAGE_TIME
         {
             self.outage_at = Some(Instant::now());
+        }
+        // A side that ends its outage by itself serves from then on.
+        if std::mem::replace(&mut self.proceeded_at, store.proceeded_at()) != self.proceeded_at {
+            (self.lacks_majority_since, self.outage_at) = (None, None);
         }
         let running = store.running_nodes();
         if let Some(nodes) = &mut self.constant_nodes {
