@@ -45,7 +45,8 @@ fn check_failure_logs(count: usize, killed: usize) {
         for lost in &plans[others.len()..] {
             let silent = format!("{} is not responding", lost.name);
             node.logs(&silent);
-            assert!(node.log_lines(&silent)[0].contains("Restart it"));
+            let line = &node.log_lines(&silent)[0];
+            assert!(line.to_lowercase().contains("restart it"), "{line}");
         }
     }
     paused.signal(Signal::CONT);

@@ -125,7 +125,7 @@ fn ask_uses_a_configuration_file_and_doctor_checks_it() {
             "listen = '192.0.2.1:7946'",
             "PROBLEM  there is no cluster key",
         ),
-        ("cluster_size = 2", "Use three nodes"),
+        ("voters = ['a', 'b']", "Name three voters"),
         (
             "resp = { listen = '127.0.0.1:1', acl_file = 'missing' }",
             "resp.acl_file",
