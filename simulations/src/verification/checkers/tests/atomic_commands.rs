@@ -183,13 +183,6 @@ fn a_result_may_repeat_only_if_a_new_node_reached_no_other() {
     }
 }
 
-/// Ends two of the three processes, which may be all that have a recent result.
-fn lose_majority(history: &mut History, at_ms: u64) {
-    for process in &mut history.processes[1..3] {
-        process.until = Some((at_ms, ProcessEnd::Died));
-    }
-}
-
 fn add_partition(history: &mut History, at_ms: u64) {
     let faults = [
         (at_ms, Fault::Cut { from: 0, to: 1 }),
@@ -477,28 +470,17 @@ fn overcount(history: &mut History) {
     counts.last().unwrap().answer.as_mut().unwrap().1 = Ok(Reply::Integer(5));
 }
 
-/// A leader may be partitioned and Down between two samples, and its unreplicated increments
-/// surface later.
 #[test]
 #[ignore = "slow"]
-fn double_counting_is_allowed_if_a_node_went_down_between_samples() {
-    for (down_at, passes) in [(11_500, false), (12_500, true), (13_500, false)] {
-        let mut history = real_history();
-        overcount(&mut history);
-        lose_majority(&mut history, 12_400);
-        let later = history
-            .samples
-            .iter_mut()
-            .filter(|sample| sample.at > down_at);
-        later
-            .flat_map(|sample| &mut sample.nodes[1])
-            .for_each(|observed| observed.suspicions += 1);
-        let verdict = atomic::check(&history);
-        let grew = verdict
-            .broken
-            .iter()
-            .any(|violation| violation.words.contains("grew by more than"));
-        assert_eq!(!grew, passes, "{down_at}: {verdict:?}");
+fn double_counting_is_rejected_also_if_a_node_went_down_between_samples() {
+    for down_at in [11_500, 12_500, 13_500] {
+        assert_rejects(atomic::check, "grew by more than", |history| {
+            overcount(history);
+            let later = history.samples.iter_mut().filter(|it| it.at > down_at);
+            later
+                .flat_map(|sample| &mut sample.nodes[1])
+                .for_each(|observed| observed.suspicions += 1);
+        });
     }
 }
 

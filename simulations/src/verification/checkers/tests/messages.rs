@@ -38,13 +38,9 @@ fn a_subscriber_must_see_the_writes_that_preceded_a_message() {
         history.events[3].saw.clear();
     });
     assert_rejects(causality::check, "received b\"m4\"", |history| {
-        let author = history.events[4].process;
-        let publisher = history.events[4]
-            .saw
-            .keys()
-            .copied()
-            .find(|origin| *origin != author)
-            .unwrap();
+        let mut requests = history.requests.iter();
+        let publication = requests.find(|it| it.ask.to_string().contains("m4"));
+        let publisher = publication.unwrap().process.unwrap();
         for received in &mut history.events {
             *received.saw.get_mut(&publisher).unwrap() -= 1;
         }

@@ -124,6 +124,13 @@ fn find_request<'a>(history: &'a mut History, command: &str) -> &'a mut RequestR
     history.requests.iter_mut().find(is_match).unwrap()
 }
 
+/// Ends two of the three processes, which may be all that have a recent result.
+fn lose_majority(history: &mut History, at_ms: u64) {
+    for process in &mut history.processes[1..3] {
+        process.until = Some((at_ms, ProcessEnd::Died));
+    }
+}
+
 fn set_reply(history: &mut History, command: &str, reply: Reply) {
     find_request(history, command).answer.as_mut().unwrap().1 = Ok(reply);
 }

@@ -121,7 +121,7 @@ fn the_receiver_has_applied_the_senders_operations() {
 
 #[test]
 #[ignore = "slow"]
-fn a_lock_guards_nothing_if_it_was_refused_or_may_have_been_granted_on_both_sides_of_a_partition() {
+fn a_lock_guards_nothing_if_it_was_refused_or_most_voters_were_lost() {
     let stale = with_stale_read(&handoffs(), "locked", 1);
     let mut refused = stale.clone();
     set_reply(&mut refused, "SET lock second NX", Reply::Nil);
@@ -132,5 +132,7 @@ fn a_lock_guards_nothing_if_it_was_refused_or_may_have_been_granted_on_both_side
         event: plan::Event::Fault(Fault::Cut { from: 0, to: 1 }),
     };
     partitioned.plan.steps.insert(1, cut);
+    assert!(!atomic::check_visibility(&partitioned).is_kept());
+    lose_majority(&mut partitioned, 7_500);
     assert!(atomic::check_visibility(&partitioned).is_kept());
 }
