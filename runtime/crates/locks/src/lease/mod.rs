@@ -10,7 +10,7 @@ mod renewal;
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use headcount_cluster::platform::executor::sleep;
@@ -37,6 +37,7 @@ pub struct Leases {
     pub(crate) node_thread: Spawner,
     /// By value, the keys of the locks that this node holds or is acquiring.
     pub(crate) locks: Mutex<BTreeMap<String, String>>,
+    pub(crate) has_used_locks: Once,
     pub(crate) home_wait: Duration,
     state: LeaseState,
     topology: Mutex<Arc<Topology>>,
@@ -66,6 +67,7 @@ impl Leases {
             leaving: CancellationToken::new(),
             node_thread,
             locks: Mutex::default(),
+            has_used_locks: Once::new(),
             home_wait: limits.home_wait,
             topology: Mutex::new(Arc::new(Topology::new(me, zone, &[]))),
             absences: Mutex::default(),

@@ -37,7 +37,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::Leases;
 use super::observation::Observation;
-use crate::lock::reassert_locks;
 use crate::store::Store;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -204,11 +203,10 @@ impl Leases {
             let leases = Arc::clone(self);
             self.node_thread.spawn(async move || {
                 if leases.wait_until_ready().await {
-                    let tasks = futures::future::join4(
+                    let tasks = futures::future::join3(
                         leases.maintain_lease(),
                         leases.relist_lost_leases(),
                         leases.revoke_stale_leases(),
-                        reassert_locks(&leases),
                     );
                     leases.state.closed.run_until_cancelled(tasks).await;
                 }

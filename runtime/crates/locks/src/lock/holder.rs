@@ -4,10 +4,13 @@
 //! majority appends the time of that. Of concurrent values, the one that has gone longest without
 //! proceeding holds the lock, so all replicas agree without a further write.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures::StreamExt as _;
 use headcount_cluster::platform::executor::sleep;
 use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
+use tokio::sync::watch;
 
 use crate::lease::{LeaseTerm, Leases};
 use crate::store::View;
@@ -60,9 +63,20 @@ pub(super) async fn replace(leases: &Leases, key: &str, value: &str, new: Option
     }
 }
 
-/// Writes this node's locks again whenever a node has gone missing.
-pub(crate) async fn reassert_locks(leases: &Leases) {
-    let mut due = leases.reassertions();
+/// From its first lock on, a node writes its locks again whenever another has gone missing.
+pub(super) fn start_reassertions(leases: &Arc<Leases>) {
+    leases.has_used_locks.call_once(|| {
+        let (shared, due) = (Arc::clone(leases), leases.reassertions());
+        leases.node_thread.spawn(async move || {
+            shared
+                .leaving
+                .run_until_cancelled(reassert_locks(&shared, due))
+                .await;
+        });
+    });
+}
+
+async fn reassert_locks(leases: &Leases, mut due: watch::Receiver<()>) {
     while due.changed().await.is_ok() {
         let held = leases.locks.lock().clone();
         let reassert = async |(value, key): (String, String)| {

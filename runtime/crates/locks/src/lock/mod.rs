@@ -22,7 +22,6 @@ use headcount_presence::types::reserved_keys::{LOCK_PREFIX, LOCK_QUEUE_PREFIX};
 use headcount_presence::{Error, TryAgain};
 
 use self::grant::Caller;
-pub(crate) use self::holder::reassert_locks;
 use self::holder::term_of;
 use self::waiters::Waiters;
 use crate::lease::{LeaseTerm, Leases};
@@ -154,6 +153,7 @@ impl Lock {
         }
         let value = holder::new_value(leases, &term);
         leases.locks.lock().insert(value.clone(), key.clone());
+        holder::start_reassertions(leases);
         // Create the guard first, so that it releases the lock if the caller cancels this future.
         let mut lock = Self {
             leases: Arc::clone(leases),
