@@ -92,11 +92,18 @@ fn extract_simulations(out: &Path) -> io::Result<()> {
             &[("#[tokio::main]\nasync", "pub(super) async")],
         ),
         (
-            "shop_with_any.rs",
+            "shop_with_a_race.rs",
             EXPLORATIONS,
             &[
                 ("use std::collections", "{use std::collections"),
-                ("::Majority", "::Any"),
+                (
+                    "set_nx(format!(\"item:{item}\"), \"sold\").await.ok()?;",
+                    "get(format!(\"item:{item}\")).await.ok()?.is_none();",
+                ),
+                (
+                    "stream.write_u8(",
+                    "presence.set(format!(\"item:{item}\"), \"sold\").await.ok()?; stream.write_u8(",
+                ),
                 (".run(0..2);", ".run(0..30)}"),
             ],
         ),

@@ -70,7 +70,7 @@ fn the_guide_s_bug_is_found_and_reported_as_the_guide_says() {
 }
 
 #[test]
-fn the_shop_sells_an_item_twice_with_any() {
-    let report = report_of(|| include!(concat!(env!("OUT_DIR"), "/shop_with_any.rs")));
-    assert!(report.contains("have bought item") && report.contains("are partitioned"));
+fn the_shop_sells_an_item_twice_without_an_atomic_command() {
+    let report = report_of(|| include!(concat!(env!("OUT_DIR"), "/shop_with_a_race.rs")));
+    assert!(report.contains("have bought item"), "{report}");
 }
