@@ -176,7 +176,7 @@ async fn open_topic(node: &Node, channel: &str, has_client: bool) -> Outcome<Int
             }
         });
     }
-    Ok(Interface::Topic(node.clone(), channel.to_owned()))
+    Ok(Interface::Topic(Box::new(node.clone()), channel.to_owned()))
 }
 
 async fn open_rooms(node: &Node, channel: &str, has_client: bool) -> Outcome<Interface> {
@@ -224,7 +224,7 @@ async fn open_socketioxide(node: &Node, channel: &str) -> Outcome<(Interface, Op
 
 #[derive(Clone)]
 enum Interface {
-    Topic(Node, String),
+    Topic(Box<Node>, String),
     Rooms(Rooms),
     Socketioxide(SocketIo<Adapter>),
     Emitter(Emitter),

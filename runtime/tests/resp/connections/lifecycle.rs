@@ -92,7 +92,10 @@ fn a_killed_nodes_subscribers_are_uncounted_and_other_clients_continue() {
     until("it has left the count", || {
         client.call("PUBSUB NUMSUB news") == r#"*["news" :2]"#
     });
-    assert_eq!(client.call("PUBLISH news x"), ":2");
+    // Messages are held for it until it is Down.
+    until("it is no receiver", || {
+        client.call("PUBLISH news x") == ":2"
+    });
     assert_eq!(subscribers[2].read_reply(), r#"*["message" "news" "x"]"#);
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use cluster_harness::wait::until;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -98,16 +99,13 @@ fn every_request_gets_one_complete_reply_and_no_state_leaks() {
             }
             let mut stats = node.stats().presence;
             server.handle.add_to_stats(&mut stats);
-            prop_assert_eq!(
-                (
-                    stats.subscriptions,
-                    stats.resp_connections,
-                    stats.open_calls
-                ),
-                (0, 0, 0)
-            );
+            prop_assert_eq!((stats.subscriptions, stats.resp_connections), (0, 0));
             Ok(())
         },
     );
     outcome.unwrap_or_else(|failure| panic!("{failure}"));
+    // The log carries the replies to atomic commands, which are stored until a gossip round drops them.
+    run(until("no call is open", async || {
+        node.stats().presence.open_calls == 0
+    }));
 }
