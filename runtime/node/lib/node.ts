@@ -10,17 +10,32 @@ import { Leaderboard, type LeaderboardOptions } from "./game/leaderboard.js";
 import { checkString, toJsonOrWarn } from "./native/json-arguments.js";
 import { native, modulePath } from "./native/index.js";
 import { readOptions, toPlain } from "./option-values.js";
-import { type NodeOptions, checkRedisOptions, environment, selectsRedis, toOptionError, toToml } from "./options.js";
+import {
+  type NodeOptions,
+  checkRedisOptions,
+  environment,
+  selectsRedis,
+  toOptionError,
+  toToml,
+} from "./options.js";
 import { Lock } from "./data/lock.js";
 import { Matchmaking } from "./game/matchmaking.js";
 import { type Ending, Presence } from "./data/presence.js";
 import { failAtExit, stopWithProcess } from "./process-end.js";
-import { type ClusterFeature, unsupportedError } from "./native/redis-backend.js";
+import {
+  type ClusterFeature,
+  unsupportedError,
+} from "./native/redis-backend.js";
 import { RoomHost } from "./native/room-host.js";
 import { Rooms, type RoomsOptions } from "./game/rooms.js";
 import { Roster, type RosterOptions } from "./data/roster.js";
 import { warn } from "./warnings.js";
-import { clearTimeout, performance, resolvesWithin, setTimeout } from "./timers.js";
+import {
+  clearTimeout,
+  performance,
+  resolvesWithin,
+  setTimeout,
+} from "./timers.js";
 
 /** The default timeout for requests and `save`, in milliseconds. */
 const DEFAULT_TIMEOUT_MS = 5_000;
@@ -35,9 +50,13 @@ const LOG_TIMEOUT_MS = 500;
 export type Handler = (value: unknown, from: string) => unknown;
 
 /** One node's reply to a request, or an error. */
-export type Told = { reply: unknown; error?: never } | { error: string; reply?: never };
+export type Told =
+  { reply: unknown; error?: never } | { error: string; reply?: never };
 
-async function sendReply(handle: () => unknown, requestId: number): Promise<void> {
+async function sendReply(
+  handle: () => unknown,
+  requestId: number,
+): Promise<void> {
   try {
     const reply: unknown = await handle();
     native.reply(requestId, toJsonOrWarn(reply));
@@ -126,7 +145,9 @@ export class Node extends EventEmitter<NodeEvents> {
   readonly #delays = new Set<Promise<unknown>>();
   #resolveWasReady: (() => void) | undefined;
   /** Resolves with the first call of `ready` that succeeds. */
-  readonly #wasReady = new Promise<void>((resolve) => (this.#resolveWasReady = resolve));
+  readonly #wasReady = new Promise<void>(
+    (resolve) => (this.#resolveWasReady = resolve),
+  );
   #leaving?: Promise<string>;
   readonly #forgetProcess: () => void;
 
@@ -136,7 +157,11 @@ export class Node extends EventEmitter<NodeEvents> {
     this.#dispatcher = dispatcher;
     dispatcher.isOnRedis = native.isOnRedis(id);
     dispatcher.handle = native.presence(id);
-    this.presence = new Presence(dispatcher.handle, dispatcher, !dispatcher.isOnRedis);
+    this.presence = new Presence(
+      dispatcher.handle,
+      dispatcher,
+      !dispatcher.isOnRedis,
+    );
     this.#forgetProcess = stopWithProcess({
       flush: () => native.flushAndStop(id),
       leave: () => {
@@ -145,7 +170,8 @@ export class Node extends EventEmitter<NodeEvents> {
       },
     });
     dispatcher.listen(0, {
-      item: (member) => this.emit("member", JSON.parse(member as string) as Member),
+      item: (member) =>
+        this.emit("member", JSON.parse(member as string) as Member),
       end: () => this.#end("it had stopped before"),
     });
   }
@@ -157,11 +183,17 @@ export class Node extends EventEmitter<NodeEvents> {
   static async start(options: NodeOptions = {}): Promise<Node> {
     const { fromEnv, ...settings } = readOptions("Node.start", options);
     if (fromEnv !== undefined && typeof fromEnv !== "boolean")
-      throw createError("BADOPTION", `the option \`fromEnv\` must be true or false, not ${JSON.stringify(fromEnv)}`);
+      throw createError(
+        "BADOPTION",
+        `the option \`fromEnv\` must be true or false, not ${JSON.stringify(fromEnv)}`,
+      );
     checkRedisOptions(settings.redis);
     const toml = toToml(toPlain(settings));
     if (settings.redis && settings.backend === undefined && !fromEnv)
-      throw createError("BADOPTION", 'the option `redis` needs `backend`, with a URL or "redis"');
+      throw createError(
+        "BADOPTION",
+        'the option `redis` needs `backend`, with a URL or "redis"',
+      );
     const dispatcher = new Dispatcher();
     const call = nextCallId();
     let id: number | undefined;
@@ -206,16 +238,19 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /**
-   * Removes a node that will not return, as `FORGET` does. It no longer counts when a majority is calculated, and no node
-   * waits for its data file. All linked nodes are notified. If it is in fact running behind a partition, both sides may
+   * Removes nodes that will not return, as `FORGET` does. They no longer count when a majority is calculated, and no node
+   * waits for their data files. All linked nodes are notified. If one is in fact running behind a partition, both sides may
    * then grant the same locks and seats.
    *
-   * Throws `NODEUP` if the node is up, `VOTER` if the option `voters` names it, and `NOSUCHNODE` if no node with this name
-   * is down or has timed out. Nothing has changed then.
+   * Throws `NODEUP` if a node is up, `VOTER` if the option `voters` names it, and `NOSUCHNODE` if no node with this name
+   * is down or has timed out. Only the names before that one have been removed then.
    */
-  forget(name: string): void {
+  forget(name: string, ...others: string[]): void {
     this.#dispatcher.requireCluster("node.forget");
-    native.forget(this.#id, checkString("the name of a node", name));
+    const names = [name, ...others].map((it) =>
+      checkString("the name of a node", it),
+    );
+    for (const it of names) native.forget(this.#id, it);
   }
 
   /**
@@ -233,34 +268,58 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /** Returns the counters and gauges that `/stats` serves, or on Redis those of its connection and its lease. */
-  stats(): { presence: Record<string, number>; cluster: Record<string, unknown> } {
+  stats(): {
+    presence: Record<string, number>;
+    cluster: Record<string, unknown>;
+  } {
     return JSON.parse(native.stats(this.#id)) as ReturnType<Node["stats"]>;
   }
 
   /** Returns the players in a topic, such as a lobby or a room, each with metadata of type `Meta`. */
-  roster<Meta = unknown>(name: string, options: RosterOptions<Meta> = {}): Roster<Meta> {
-    return new Roster({ node: this.#id, handle: this.presence.handle, name }, this.#dispatcher, options);
+  roster<Meta = unknown>(
+    name: string,
+    options: RosterOptions<Meta> = {},
+  ): Roster<Meta> {
+    return new Roster(
+      { node: this.#id, handle: this.presence.handle, name },
+      this.#dispatcher,
+      options,
+    );
   }
 
   /** Returns a pub/sub topic with messages of type `Message`. */
-  channel<Message = unknown>(name: string, options: ValueOptions<Message> = {}): Channel<Message> {
+  channel<Message = unknown>(
+    name: string,
+    options: ValueOptions<Message> = {},
+  ): Channel<Message> {
     return new Channel(this.presence, name, options);
   }
 
   /** Returns a handle to the actors of a kind. The actors are hosted by Rust nodes. */
   actors(kind: string): Actors {
     this.#dispatcher.requireCluster("node.actors");
-    return new Actors({ node: this.#id, name: kind }, this.#dispatcher, this.presence);
+    return new Actors(
+      { node: this.#id, name: kind },
+      this.#dispatcher,
+      this.presence,
+    );
   }
 
   /** Returns the matchmaking of a kind of match: its queues, its players' status, and its game servers. */
   matchmaking(kind: string): Matchmaking {
     this.#dispatcher.requireCluster("node.matchmaking");
-    return new Matchmaking({ node: this.#id, name: kind, allowsServers: true }, this.#dispatcher, this.presence);
+    return new Matchmaking(
+      { node: this.#id, name: kind, allowsServers: true },
+      this.#dispatcher,
+      this.presence,
+    );
   }
 
   /** Opens the leaderboard at `key`. This builds a sorted index, so keep the result, and `close` it when you are done. */
-  async leaderboard(key: string, options: LeaderboardOptions = {}): Promise<Leaderboard> {
+  async leaderboard(
+    key: string,
+    options: LeaderboardOptions = {},
+  ): Promise<Leaderboard> {
     this.#dispatcher.requireCluster("node.leaderboard");
     return Leaderboard.open(this.#id, this.#dispatcher, key, options);
   }
@@ -307,7 +366,9 @@ export class Node extends EventEmitter<NodeEvents> {
 
   /** @internal Waits until the peers that are not overdue have this node's writes, and fails after `subscribeWait`. */
   async replicate(): Promise<void> {
-    await this.#dispatcher.call((call) => native.waitForReplication(this.presence.handle, call));
+    await this.#dispatcher.call((call) =>
+      native.waitForReplication(this.presence.handle, call),
+    );
   }
 
   /** @internal */
@@ -335,11 +396,16 @@ export class Node extends EventEmitter<NodeEvents> {
    * Rust nodes take part with `serve_bytes` and `ask_bytes`, and JSON text.
    */
   serve(name: string, handler: Handler): Promise<Ending> {
-    return this.#serve(name, false, (value, from) => handler(JSON.parse(value as string), from));
+    return this.#serve(name, false, (value, from) =>
+      handler(JSON.parse(value as string), from),
+    );
   }
 
   /** @internal Like `serve`, but requests are bytes. */
-  serveBytes(name: string, handler: (value: Buffer) => unknown): Promise<Ending> {
+  serveBytes(
+    name: string,
+    handler: (value: Buffer) => unknown,
+  ): Promise<Ending> {
     return this.#serve(name, true, (value) => handler(value as Buffer));
   }
 
@@ -352,7 +418,11 @@ export class Node extends EventEmitter<NodeEvents> {
     native.serve(this.#id, name, isRaw, stream);
     this.#dispatcher.listen(stream, {
       item: (request) => {
-        const [requestId, from, value] = request as [number, string, string | Buffer];
+        const [requestId, from, value] = request as [
+          number,
+          string,
+          string | Buffer,
+        ];
         void sendReply(() => handler(value, from), requestId);
       },
       end: () => native.endStream(stream),
@@ -367,22 +437,38 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /** Sends a request to a node and resolves with its reply. `timeout` is in milliseconds (default 5,000). */
-  async ask(node: string, name: string, value: unknown = null, timeout = DEFAULT_TIMEOUT_MS): Promise<unknown> {
+  async ask(
+    node: string,
+    name: string,
+    value: unknown = null,
+    timeout = DEFAULT_TIMEOUT_MS,
+  ): Promise<unknown> {
     const call = nextCallId();
     native.ask(this.#id, node, name, toJsonOrWarn(value), timeout, call);
-    const { reply, error } = parseReply(node, (await this.#dispatcher.waitFor(call)) as string);
+    const { reply, error } = parseReply(
+      node,
+      (await this.#dispatcher.waitFor(call)) as string,
+    );
     if (error !== undefined) throw createError("UNKNOWN", error);
     return reply;
   }
 
   /** Sends a request to all nodes that serve `name`. Resolves with a `reply` or an `error` for each, by node name. */
-  async askAll(name: string, value: unknown = null, timeout = DEFAULT_TIMEOUT_MS): Promise<Record<string, Told>> {
+  async askAll(
+    name: string,
+    value: unknown = null,
+    timeout = DEFAULT_TIMEOUT_MS,
+  ): Promise<Record<string, Told>> {
     const call = nextCallId();
     native.askAll(this.#id, name, toJsonOrWarn(value), timeout, call);
     const results = (await this.#dispatcher.waitFor(call)) as (string | null)[];
     const byNode = Object.create(null) as Record<string, Told>;
     for (let index = 0; index < results.length; index += 3) {
-      const [node, reply, error] = results.slice(index, index + 3) as [string, string, string | null];
+      const [node, reply, error] = results.slice(index, index + 3) as [
+        string,
+        string,
+        string | null,
+      ];
       byNode[node] = error === null ? parseReply(node, reply) : { error };
     }
     return byNode;
@@ -395,16 +481,30 @@ export class Node extends EventEmitter<NodeEvents> {
   async save(nodes = 1, timeout = DEFAULT_TIMEOUT_MS): Promise<void> {
     this.#dispatcher.requireCluster("node.save");
     if (!Number.isInteger(nodes) || nodes < 1)
-      throw createError("BADOPTION", `the number of nodes to save on must be a positive integer, not ${String(nodes)}`);
+      throw createError(
+        "BADOPTION",
+        `the number of nodes to save on must be a positive integer, not ${String(nodes)}`,
+      );
     const deadline = performance.now() + timeout;
     const isEarly = !this.#dispatcher.isReady;
     if (isEarly && !(await resolvesWithin(this.ready(), timeout)))
-      throw createError("NOTSAVED", "this node is not ready, so earlier calls are still waiting; save again later");
+      throw createError(
+        "NOTSAVED",
+        "this node is not ready, so earlier calls are still waiting; save again later",
+      );
     const flushed = this.#dispatcher.order.flush(deadline - performance.now());
     if (flushed && !(await flushed))
-      throw createError("NOTSAVED", "earlier calls are still waiting for atomic commands; save again later");
+      throw createError(
+        "NOTSAVED",
+        "earlier calls are still waiting for atomic commands; save again later",
+      );
     const call = nextCallId();
-    native.save(this.#id, nodes, isEarly || flushed ? deadline - performance.now() : timeout, call);
+    native.save(
+      this.#id,
+      nodes,
+      isEarly || flushed ? deadline - performance.now() : timeout,
+      call,
+    );
     await this.#dispatcher.waitFor(call);
   }
 
@@ -440,7 +540,8 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   async #leave(): Promise<string> {
-    for (const sent of Array.from(this.flushes, (flush) => flush())) if (sent) await sent;
+    for (const sent of Array.from(this.flushes, (flush) => flush()))
+      if (sent) await sent;
     for (const work of this.#delays) await work;
     const flushed = this.#dispatcher.order.flush(FLUSH_TIMEOUT_MS);
     if (flushed) await flushed;
@@ -450,7 +551,9 @@ export class Node extends EventEmitter<NodeEvents> {
     this.#dispatcher.remove(0);
     native.leave(this.#id, call);
     try {
-      return (await this.#dispatcher.waitFor(call).catch(reportFailedLeave)) as string;
+      return (await this.#dispatcher
+        .waitFor(call)
+        .catch(reportFailedLeave)) as string;
     } finally {
       const logged = writeLog(native.takeLeaveLog());
       this.#end("");
@@ -479,16 +582,26 @@ export class Node extends EventEmitter<NodeEvents> {
 export type NodeSource = NodeOptions | Node | Promise<Node>;
 
 /** Resolves a source to a cluster node for `user`. If `ownsNode` is true, the node was started here and the caller must shut it down. */
-export function resolveNode(source: NodeSource, user: ClusterFeature): { node: Promise<Node>; ownsNode: boolean } {
+export function resolveNode(
+  source: NodeSource,
+  user: ClusterFeature,
+): { node: Promise<Node>; ownsNode: boolean } {
   // Avoid `instanceof`: test runners reload this file for each test, and have their own `Promise`.
   const given = source as Partial<Node & Promise<Node>> | null;
   if (given?.leave ?? given?.then) {
     given.requireCluster?.(user);
-    const node = Promise.resolve(source as Node | Promise<Node>).then((it) => checkGivenNode(it, user));
+    const node = Promise.resolve(source as Node | Promise<Node>).then((it) =>
+      checkGivenNode(it, user),
+    );
     return { node, ownsNode: false };
   }
   if (selectsRedis(source as NodeOptions)) throw unsupportedError(user);
-  return { node: Node.start(source as NodeOptions).then((it) => checkOwnNode(it, user)), ownsNode: true };
+  return {
+    node: Node.start(source as NodeOptions).then((it) =>
+      checkOwnNode(it, user),
+    ),
+    ownsNode: true,
+  };
 }
 
 /** The file in `HEADCOUNT_CONFIG` can select Redis too. */
@@ -504,7 +617,10 @@ function checkOwnNode(node: Node, user: ClusterFeature): Node {
 
 function checkGivenNode(node: Node, user: ClusterFeature): Node {
   if (!(node as Partial<Node> | null)?.leave)
-    throw createError("BADOPTION", `${user} takes a promise of a node, but not a promise of options; await them first`);
+    throw createError(
+      "BADOPTION",
+      `${user} takes a promise of a node, but not a promise of options; await them first`,
+    );
   if (node.modulePath !== modulePath)
     throw createError(
       "BADOPTION",

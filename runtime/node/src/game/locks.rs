@@ -7,8 +7,9 @@ use headcount::Lock;
 use napi_derive::napi;
 
 use crate::bridge::event_queue::{CallId, QueuedEvent};
-use crate::bridge::js_values::{CodedError, ReturnValue, command_error};
+use crate::bridge::js_values::{CodedError, ReturnValue};
 use crate::bridge::thread_tables::{Table, clear};
+use crate::commands::error_event;
 use crate::nodes::lookup;
 use crate::streams::{end_stream, spawn_stream_on};
 
@@ -32,8 +33,9 @@ pub fn lock(node_index: u32, name: String, waits: bool, stream: CallId) -> Resul
             node.try_lock(name).await
         };
         drop(node);
-        let Some(lock) = acquired.map_err(|error| command_error(&error))? else {
-            queue.push(stream, QueuedEvent::Reply(ReturnValue::Number(0.0)));
+        let Ok(Some(lock)) = acquired else {
+            let refused = QueuedEvent::Reply(ReturnValue::Number(0.0));
+            queue.push(stream, acquired.err().as_ref().map_or(refused, error_event));
             return Ok(());
         };
         let lock = Arc::new(lock);
