@@ -242,7 +242,8 @@ fn the_logs_of_a_leader_that_stopped_during_its_own_removal_elect_a_leader() {
 #[ignore = "slow"]
 fn the_named_remedies_end_every_outage_after_an_interrupted_shutdown() {
     let mut followed = 0;
-    for (seed, nodes) in seeds().zip([3, 4, 7].into_iter().cycle()) {
+    // Few shutdowns need a remedy.
+    for (seed, nodes) in (0..seeds().end.max(12)).zip([3, 4, 7].into_iter().cycle()) {
         let mut shutdown = Shutdown::new(seed, nodes, nodes - 1 - seed as usize % 2);
         (0..shutdown.rng.random_range(0..150 * nodes)).for_each(|_| shutdown.step());
         let Shutdown {
