@@ -397,7 +397,7 @@ pub enum TryAgain {
 /// How an operator brings back a leader.
 fn remedy(absent: &[String]) -> String {
     if absent.is_empty() {
-        return "start all `cluster_size` nodes, or run `PROCEED` on this node if no other is running".to_owned();
+        return "start all `cluster_size` nodes, or run `PROCEED` on this node if the missing ones are not running".to_owned();
     }
     format!(
         "restart or reconnect {}. If you are sure that no such process is running or will return, \
