@@ -68,10 +68,20 @@ pub(super) struct Applied {
 struct Follower {
     /// The number of the `Append` whose reply is awaited.
     awaited: Option<u64>,
+    /// The same for one that only confirms a read. Entries do not wait for it, because the leader's
+    /// lease is renewed beside the rounds.
+    asked: Option<u64>,
     answered: u64,
     /// The end of the last `Append`, and its commit index.
     sent: Position,
     sent_commit: u64,
+}
+
+impl Follower {
+    /// The number of an `Append` that has no reply yet.
+    fn unanswered(&self) -> Option<u64> {
+        self.awaited.or(self.asked)
+    }
 }
 
 /// A record must be on disk before the messages after it are sent.
@@ -295,8 +305,10 @@ impl Raft {
             let follower = self.followers.entry(id).or_default();
             let is_asked =
                 is_reading && (self.read_quorum.is_empty() || self.read_quorum.contains(&id));
-            if is_asked && follower.awaited.is_none() && follower.answered < self.read_number {
+            if is_asked && follower.unanswered().is_none() && follower.answered < self.read_number {
                 self.send_heartbeat(id);
+                let follower = self.followers.entry(id).or_default();
+                follower.asked = follower.awaited.take();
             } else if follower.sent_commit < self.applied.index.min(follower.sent.index) {
                 let previous = follower.sent;
                 self.send_append(id, None, previous, Vec::new(), None);
@@ -307,7 +319,7 @@ impl Raft {
     /// The followers that have not answered an `Append` with at most this number.
     pub(super) fn overdue_followers(&self, number: u64) -> Vec<VoterId> {
         let followers = self.followers.iter();
-        let overdue = followers.filter(|(_, it)| it.awaited.is_some_and(|it| it <= number));
+        let overdue = followers.filter(|(_, it)| it.unanswered().is_some_and(|it| it <= number));
         overdue.map(|(id, _)| *id).collect()
     }
 
@@ -348,6 +360,7 @@ impl Raft {
                 {
                     follower.answered = follower.answered.max(number);
                     follower.awaited.take_if(|awaited| *awaited <= number);
+                    follower.asked.take_if(|asked| *asked <= number);
                 }
                 Message::AppendEntriesReply {
                     from,
