@@ -76,7 +76,7 @@ impl Watcher {
 
     fn load_current(&self, watch: &mut Watch) -> Slots {
         let mut slots = Slots::default();
-        for change in watch.current().unwrap_or_default() {
+        for change in watch.current_before_ready().unwrap_or_default() {
             self.apply(&mut slots, &change);
         }
         self.record(slots.contents());
