@@ -34,16 +34,22 @@ impl Runner<'_> {
     fn waits_in_vain(&self, probe: &NodeProbe) -> bool {
         let lost = || (0..self.plan.nodes).filter(|node| self.is_powered_off(*node));
         let is_lost = |name: &NodeId| lost().any(|node| name.as_str() == format!("n{node}"));
+        let is_running = |name: &NodeId| {
+            let mut running = (0..self.plan.nodes).filter_map(|node| self.stage.probe(node));
+            running.any(|it| it.me.node == *name)
+        };
         let seeds = self.plan.nodes.min(SEED_NODES);
+        let are_seeds_lost = 2 * lost().filter(|node| *node < seeds).count() >= seeds;
         match probe
             .presence
             .shared()
             .read(|state, _| state.startup_wait())
         {
-            Some(StartupWait::Founding(FoundingObstacle::SeedsMissing(_))) => {
-                2 * lost().filter(|node| *node < seeds).count() >= seeds
+            Some(StartupWait::Founding(FoundingObstacle::SeedsMissing(_))) => are_seeds_lost,
+            // A node names only its first obstacle, and this one comes before the seeds.
+            Some(StartupWait::Founding(FoundingObstacle::ClusterLost(name))) => {
+                is_lost(&name) || are_seeds_lost && !is_running(&name)
             }
-            Some(StartupWait::Founding(FoundingObstacle::ClusterLost(name))) => is_lost(&name),
             Some(StartupWait::Files(
                 FileWait::Outlasted(absent) | FileWait::Minority { absent, .. },
             )) => absent.iter().all(is_lost),
