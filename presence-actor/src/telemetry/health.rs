@@ -275,7 +275,7 @@ impl Condition {
                 "After an outage or a burst of writes, wait until `replication_lag_seconds` has fallen. Otherwise check the node's bandwidth, its processor and its log."
             }
             Self::NodesMissing => {
-                "Start or reconnect them. Replace a lost voter with a new node of the same name. Remove another lost node with FORGET, and lower `cluster_size`."
+                "Start or reconnect them. Replace a lost voter with a new node of the same name. Remove another lost node with FORGET, and lower `cluster_size` if it is set."
             }
             Self::ExpirySuspended => {
                 "Start or reconnect the absent nodes, or remove those that are lost with FORGET."
