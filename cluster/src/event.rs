@@ -58,6 +58,9 @@ pub enum ClusterEvent {
     /// The complete set of live nodes that some nodes cannot reach. Every node excludes them when
     /// choosing the leader. The set may include this node.
     Excluded(BTreeSet<Origin>),
+    /// The complete set of live nodes with a broken link, whether or not they are excluded. A leader
+    /// among them cannot serve the other end.
+    PartlyLinked(BTreeSet<Origin>),
     /// A peer sent a frame.
     Frame {
         /// The peer.

@@ -23,9 +23,29 @@ pub(super) struct Reachability {
     links: BTreeMap<Origin, LinkHealth>,
     /// The broken links as last published by gossip.
     published: BTreeSet<Origin>,
-    excluded: BTreeSet<Origin>,
-    /// The nodes that would be excluded, and for how many rounds that set has been stable.
-    candidates: (BTreeSet<Origin>, u32),
+    excluded: StableSet,
+    /// Both ends of all broken links.
+    partly_linked: StableSet,
+}
+
+/// A set of nodes that follows its input once that has been the same for [`STABLE_ROUNDS`].
+#[derive(Debug, Default)]
+struct StableSet {
+    nodes: BTreeSet<Origin>,
+    input: BTreeSet<Origin>,
+    rounds: u32,
+}
+
+impl StableSet {
+    /// Takes the input of a round. Returns the previous nodes if they have changed.
+    fn update(&mut self, input: BTreeSet<Origin>) -> Option<BTreeSet<Origin>> {
+        if self.input != input {
+            (self.input, self.rounds) = (input, 0);
+        }
+        self.rounds = self.rounds.saturating_add(1);
+        (self.input != self.nodes && self.rounds >= STABLE_ROUNDS)
+            .then(|| std::mem::replace(&mut self.nodes, self.input.clone()))
+    }
 }
 
 /// The gossip rounds for which the set must be stable before it takes effect. By then, every node
@@ -42,7 +62,7 @@ impl Reachability {
 
     /// Whether a member is excluded from leadership.
     pub(super) fn is_excluded(&self, member: &Member) -> bool {
-        self.excluded.contains(&member.origin())
+        self.excluded.nodes.contains(&member.origin())
     }
 
     /// This node's report.
@@ -233,27 +253,23 @@ impl Core {
             .chain(self.membership.broken_links())
             .map(|(member, broken)| Some((member, broken?)))
             .collect();
-        let excluded = reports
-            .map(|reports| choose_excluded(&reports, &self.config.voters))
-            .unwrap_or_default();
-        let origins: BTreeSet<Origin> =
-            excluded.iter().map(|(member, _)| member.origin()).collect();
-        let (candidates, rounds) = &mut self.reachability.candidates;
-        *rounds = if *candidates == origins {
-            rounds.saturating_add(1)
-        } else {
-            1
-        };
-        candidates.clone_from(&origins);
-        if origins != self.reachability.excluded && *rounds >= STABLE_ROUNDS {
-            for (member, links) in excluded
-                .iter()
-                .filter(|(member, _)| !self.reachability.excluded.contains(&member.origin()))
-            {
-                self.log.warn_excluded(member, *links);
+        let reports = reports.unwrap_or_default();
+        let excluded = choose_excluded(&reports, &self.config.voters);
+        let partly_linked = broken_links_by_node(&reports).into_keys().collect();
+        let origins = excluded.iter().map(|(member, _)| member.origin()).collect();
+        if let Some(before) = self.reachability.excluded.update(origins) {
+            for (member, links) in &excluded {
+                if !before.contains(&member.origin()) {
+                    self.log.warn_excluded(member, *links);
+                }
             }
-            self.reachability.excluded.clone_from(&origins);
+            let origins = self.reachability.excluded.nodes.clone();
             self.emit(ClusterEvent::Excluded(origins));
+        }
+        let ends = &mut self.reachability.partly_linked;
+        if ends.update(partly_linked).is_some() {
+            let origins = ends.nodes.clone();
+            self.emit(ClusterEvent::PartlyLinked(origins));
         }
     }
 }
@@ -280,20 +296,14 @@ fn choose_excluded(reports: &[Report<'_>], voters: &BTreeSet<NodeId>) -> Vec<(Me
 /// last. Excluding every reported node would exclude them all, because a host with blocked TCP
 /// reports all the others. A `protected` node is excluded only for its links to other such nodes.
 fn exclude_greedily(reports: &[Report<'_>], protected: &BTreeSet<NodeId>) -> Vec<(Member, usize)> {
-    if reports.iter().all(|(_, broken)| broken.is_empty()) {
+    let mut links = broken_links_by_node(reports);
+    if links.is_empty() {
         return Vec::new();
     }
     let members: BTreeMap<Origin, &Member> = reports
         .iter()
         .map(|(member, _)| (member.origin(), *member))
         .collect();
-    let mut links: BTreeMap<Origin, BTreeSet<Origin>> = BTreeMap::new();
-    for (member, broken) in reports {
-        for other in broken.iter().filter(|other| members.contains_key(other)) {
-            links.entry(member.origin()).or_default().insert(*other);
-            links.entry(*other).or_default().insert(member.origin());
-        }
-    }
     let is_protected =
         |origin: &Origin| (members.get(origin)).is_some_and(|it| protected.contains(&it.node));
     let count_protected =
@@ -327,6 +337,22 @@ fn exclude_greedily(reports: &[Report<'_>], protected: &BTreeSet<NodeId>) -> Vec
         }
     }
     excluded
+}
+
+/// The other ends of each node's broken links with live nodes, whichever end has reported them.
+fn broken_links_by_node(reports: &[Report<'_>]) -> BTreeMap<Origin, BTreeSet<Origin>> {
+    let mut links: BTreeMap<Origin, BTreeSet<Origin>> = BTreeMap::new();
+    if reports.iter().all(|(_, broken)| broken.is_empty()) {
+        return links;
+    }
+    let live: BTreeSet<Origin> = reports.iter().map(|(member, _)| member.origin()).collect();
+    for (member, broken) in reports {
+        for other in broken.intersection(&live) {
+            links.entry(member.origin()).or_default().insert(*other);
+            links.entry(*other).or_default().insert(member.origin());
+        }
+    }
+    links
 }
 
 #[cfg(test)]

@@ -397,6 +397,7 @@ impl PresenceActor {
             ClusterEvent::LinkWritable { .. }
             | ClusterEvent::Frame { .. }
             | ClusterEvent::Excluded(_)
+            | ClusterEvent::PartlyLinked(_)
             | ClusterEvent::SeedsTried { .. }
             | ClusterEvent::MemberCrashed(_)
             | ClusterEvent::MemberExited(_)

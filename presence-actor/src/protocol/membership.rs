@@ -50,6 +50,10 @@ impl State {
                 self.peers.set_excluded(origins);
                 self.invalidate_view();
             }
+            ClusterEvent::PartlyLinked(origins) => {
+                self.peers.set_partly_linked(origins);
+                self.invalidate_view();
+            }
             ClusterEvent::Reincarnated { new, .. } => self.handle_reincarnated(new, now),
             ClusterEvent::SeedsTried { accepted } => self.handle_seeds_tried(*accepted),
             ClusterEvent::ClockCompared => self.handle_clock_compared(now),

@@ -68,11 +68,14 @@ pub(super) struct Suitability {
     pub(super) is_available: bool,
     /// Whether the `voters` setting of all nodes names it.
     is_named: bool,
-    is_reachable_by_all: bool,
+    /// Whether it is not excluded because of its broken links.
+    is_included: bool,
     /// Redis clients in primary mode are better served by a slow leader than by one that cannot.
     is_in_primary_mode: bool,
     /// Whether it is not [slow](crate::protocol::monitoring::slow_nodes).
     is_prompt: bool,
+    /// Whether it can serve the excluded nodes too.
+    has_all_links: bool,
 }
 
 impl Participant<'_> {
@@ -164,9 +167,10 @@ impl State {
         Suitability {
             is_available: status.availability == Availability::Available,
             is_named: false,
-            is_reachable_by_all: !self.peers.is_excluded(origin),
+            is_included: !self.peers.is_excluded(origin),
             is_prompt: !is_slow,
             is_in_primary_mode: is_candidate,
+            has_all_links: self.peers.has_all_links(origin),
         }
     }
 

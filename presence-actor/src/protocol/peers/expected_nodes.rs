@@ -105,6 +105,10 @@ impl Peers {
         self.excluded.clone_from(origins);
     }
 
+    pub(crate) fn set_partly_linked(&mut self, origins: &BTreeSet<Origin>) {
+        self.partly_linked.clone_from(origins);
+    }
+
     /// Stops expecting a node that has timed out. Returns whether it was expected.
     pub(crate) fn forget_timeout(&mut self, node: &NodeId) -> bool {
         self.timed_out.remove(node).is_some()
@@ -146,6 +150,10 @@ impl Peers {
 
     pub(crate) fn is_excluded(&self, origin: Origin) -> bool {
         self.excluded.contains(&origin)
+    }
+
+    pub(crate) fn has_all_links(&self, origin: Origin) -> bool {
+        !self.partly_linked.contains(&origin)
     }
 
     pub(crate) fn timed_out_count(&self) -> usize {

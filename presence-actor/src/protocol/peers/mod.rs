@@ -57,6 +57,8 @@ pub(crate) struct Peers {
     by_origin: BTreeMap<Origin, Peer>,
     /// Live nodes that some other nodes cannot reach. They are the last choice as the leader.
     excluded: BTreeSet<Origin>,
+    /// Both ends of all broken links.
+    partly_linked: BTreeSet<Origin>,
     /// Nodes that timed out, and when. They may be on the other side of a partition.
     timed_out: BTreeMap<NodeId, Uptime>,
     /// Origins that have certainly ended, and when.

@@ -223,11 +223,15 @@ impl Operator<'_> {
         let (one, other) = apart.split_at(1 + self.cluster.rng.index(apart.len() - 1));
         let cut = self.cluster.rng.one(&[Cut::Drop, Cut::Reject, Cut::OneWay]);
         let end = self.outage_end();
+        let has_bridge = self.electorate().has_voter_in(&nodes[apart.len()..]);
         self.cluster.cut(one, other, cut);
         self.cluster.run_for(AFTER_SILENCE);
         self.await_probe("no node serves in a partial partition", |probe| {
             (!probe.has_success(&nodes)).then(|| format!("{one:?} | {other:?}"))
         });
+        if has_bridge {
+            self.await_service(&nodes, "a voter that reaches all nodes does not serve them");
+        }
         self.run_until(end);
         self.cluster.heal();
     }

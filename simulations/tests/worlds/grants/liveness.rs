@@ -5,6 +5,7 @@
 //! | nodes leave or restart | calls continue |
 //! | nodes are killed | the survivors continue within a second, unless they are fewer than half of the voters and there are disks |
 //! | a partition, a pause, a power loss, or a kill behind a proxy | the side with most voters, or the leader's half, continues within five seconds |
+//! | some links break, but a voter still reaches all nodes | all nodes continue |
 //!
 //! Any other side fails at once. The checker does not ask which nodes vote: it requires only what holds
 //! for every choice that the cluster may have made.
@@ -71,6 +72,12 @@ impl Electorate {
     /// For the survivors of simultaneous kills of nodes with disks.
     pub(super) fn after_exits_with_disks(&self, survivors: &[Machine]) -> Expectation {
         self.expect(survivors, |present, all| 2 * present >= all)
+    }
+
+    /// Whether one of these nodes is certain to vote.
+    pub(super) fn has_voter_in(&self, nodes: &[Machine]) -> bool {
+        let has_one = |voters: &Vec<Machine>| voters.iter().any(|it| nodes.contains(it));
+        self.choices.iter().all(has_one)
     }
 
     fn expect(&self, side: &[Machine], suffice: impl Fn(usize, usize) -> bool) -> Expectation {

@@ -102,6 +102,22 @@ fn a_room_is_not_overfull_after_a_pause() {
     assert_one_player_after(|world, _| world.pause("n0"));
 }
 
+#[test]
+fn a_node_that_loses_only_its_link_to_the_leader_is_served_by_another() {
+    for follower in 0..2 {
+        run(3, |world| {
+            let leader = world.node("n0").leader().unwrap().to_string();
+            let mut others = NODES[..3].iter().filter(|it| **it != leader);
+            world.partition(&[&leader], &[others.nth(follower).unwrap()]);
+            world.run_for(secs(8));
+            for (node, count) in NODES.into_iter().zip(1..=3) {
+                let order = world.on(node, async |it| it.atomic().incr("order").await);
+                assert_eq!(order, Ok(count), "on {node}");
+            }
+        });
+    }
+}
+
 /// Runs a scenario with three nodes in each zone, after which the last node must serve.
 fn assert_resumes(size: usize, scenario: impl FnOnce(&mut World) + Send) {
     let simulation = Simulation::new(1).nodes(size).tick(secs(1) / 50);
