@@ -1,8 +1,10 @@
 // Compares Colyseus' remote room calls and `joinOrCreate` with those on one Valkey, without and with `dataDir`. The
-// stacks take turns. It needs Linux.
+// stacks take turns. It needs Linux with user namespaces and iproute2, and for a delay a C compiler.
 //
-//   runtime/node/build && node bench/room-calls.mjs [servers]     (in the directory that the build prints)
-import { fork } from "node:child_process";
+//   runtime/node/build && node bench/room-calls.mjs [servers] [microseconds that each packet takes]
+//
+// Run it in the directory that the build prints.
+import { fork, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -11,9 +13,11 @@ import { fileURLToPath } from "node:url";
 import { compare } from "./comparison.mjs";
 import { cpuMicroseconds, median } from "./processes.mjs";
 import { startRedis } from "./redis.mjs";
+import { IN_NEW_NETWORK, isNewNetwork, measureRoundTrip, setUpNetwork } from "./social/network.mjs";
 
 const ROUNDS = 9;
 const TIMEOUT_MS = 20_000;
+const FIRST_PORT = 7946;
 
 /** The servers share the ticks of each load, because the leader's requests are the fastest. */
 const LOADS = {
@@ -26,10 +30,17 @@ const LOADS = {
 
 const started = [];
 
-async function main(count) {
+async function main(count, delay) {
   if (!(Number.isInteger(count) && count >= 3 && count <= 32))
     throw new Error("the number of servers must be from 3 to 32");
-  const redis = await startRedis();
+  if (!(Number.isInteger(delay) && delay >= 0)) throw new Error("the delay must be a whole number of microseconds");
+  if (!isNewNetwork()) {
+    const { execPath, execArgv } = IN_NEW_NETWORK;
+    process.exit(spawnSync(execPath, [...execArgv, ...process.argv.slice(1)], { stdio: "inherit" }).status ?? 1);
+  }
+  const hosts = await setUpNetwork(delay);
+  const redis = await startRedis(hosts.listen);
+  const roundTrip = await measureRoundTrip(hosts.dial, redis.port);
   // Not in the temporary directory, which may be in memory.
   const dataDir = fs.mkdtempSync("room-calls-");
   process.on("exit", () => {
@@ -37,13 +48,13 @@ async function main(count) {
     fs.rmSync(dataDir, { recursive: true, maxRetries: 5 });
   });
   const stacks = {
-    Valkey: { servers: await startServers(count, { redisPort: redis.port }), stores: [redis] },
-    headcount: { servers: await startServers(count, {}), stores: [] },
-    "with dataDir": { servers: await startServers(count, { dataDir }), stores: [] },
+    Valkey: { servers: await startServers(count, { hosts, redisPort: redis.port }), stores: [redis] },
+    headcount: { servers: await startServers(count, { hosts }), stores: [] },
+    "with dataDir": { servers: await startServers(count, { hosts, dataDir }), stores: [] },
   };
   // The first rounds warm the engine up.
   for (const stack of Object.values(stacks)) for (let round = 0; round < 2; round++) await measureLoads(stack);
-  console.log(`${count} servers; microseconds`);
+  console.log(`${count} servers, with a round trip of ${roundTrip.toFixed(2)} ms; microseconds`);
   await compare(stacks, ROUNDS, measureLoads);
   await compare(stacks, 1, async ({ servers }) => {
     servers.at(-1).kill("SIGSTOP");
@@ -74,7 +85,8 @@ async function measureLoads({ servers, stores }) {
 async function startServers(count, options) {
   const seeds = [];
   for (let index = 0; index < count; index++) {
-    started.push(fork(fileURLToPath(import.meta.url), [JSON.stringify({ ...options, index, count, seeds })]));
+    const port = FIRST_PORT + started.length;
+    started.push(fork(fileURLToPath(import.meta.url), [JSON.stringify({ ...options, index, count, port, seeds })]));
     seeds.push(await nextMessage(started.at(-1)));
   }
   return started.slice(-count);
@@ -89,15 +101,16 @@ function run(caller, load) {
   return nextMessage(caller);
 }
 
-async function serve({ redisPort, dataDir, index, count, seeds }) {
+async function serve({ hosts, redisPort, dataDir, index, count, port, seeds }) {
   const { Room, matchMaker } = await import("@colyseus/core");
   const { RedisDriver } = await import("@colyseus/redis-driver");
   const { RedisPresence } = await import("@colyseus/redis-presence");
   const { HeadcountDriver, HeadcountPresence } = await import("headcount/colyseus");
-  const redis = { host: "127.0.0.1", port: redisPort };
+  const redis = { host: hosts.dial, port: redisPort };
+  const addresses = { listen: `${hosts.listen}:${port}`, advertise: `${hosts.dial}:${port}`, requireKey: false };
   const presence = redisPort
     ? new RedisPresence(redis)
-    : new HeadcountPresence({ name: `server-${index}`, listen: "127.0.0.1:0", seeds, dataDir });
+    : new HeadcountPresence({ name: `server-${index}`, ...addresses, seeds, dataDir });
   await matchMaker.setup(presence, redisPort ? new RedisDriver(redis) : new HeadcountDriver(presence));
   const created = [];
   class Game extends Room {
@@ -135,4 +148,5 @@ async function serve({ redisPort, dataDir, index, count, seeds }) {
   process.send((await presence.node)?.me().address ?? "");
 }
 
-await (process.send ? serve(JSON.parse(process.argv[2])) : main(Number(process.argv[2] ?? 4)));
+const [first, second] = process.argv.slice(2);
+await (process.send ? serve(JSON.parse(first)) : main(Number(first ?? 4), Number(second ?? 0)));

@@ -19,9 +19,11 @@ const ip = (command) => execFileSync("ip", command.split(" "));
 /** The options of `fork` for a process in a new namespace. */
 export const IN_NEW_NETWORK = { execPath: "unshare", execArgv: ["--map-root-user", "--net", process.execPath] };
 
+export const isNewNetwork = () => Object.keys(os.networkInterfaces()).length === 0;
+
 /** Prepares the new namespace of this process. Returns the host on which servers listen, and the one to dial. */
 export async function setUpNetwork(delayMicroseconds) {
-  if (Object.keys(os.networkInterfaces()).length > 0) throw new Error("this is not a new network; run social.mjs");
+  if (!isNewNetwork()) throw new Error("this is not a new network; run social.mjs");
   ip("link set lo up");
   // BBR would pace small writes.
   fs.writeFileSync("/proc/sys/net/ipv4/tcp_congestion_control", "reno");
