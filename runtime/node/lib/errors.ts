@@ -8,7 +8,7 @@
  * - `NOTSAVED`: `save` found too few persistent nodes, or a disk failed or timed out. The writes remain.
  * - `DATALOST`: the node has left, but it may have had the only copy of the data, and could not save it.
  * - `NODEUP`, `VOTER` and `NOSUCHNODE`: `forget` has refused a name.
- * - `BADOPTION`: an option is invalid, or a roster's or a channel's argument.
+ * - `BADOPTION`: an option or an argument is invalid, unknown or surplus, or a value has no JSON form.
  * - `NOSTART`: the node could not start.
  * - `BACKEND`: Redis is unreachable or has refused the call.
  * - `UNSUPPORTED`: the call needs a cluster, but the node's backend is Redis.

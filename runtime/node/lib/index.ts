@@ -2,10 +2,11 @@ import "./bundle-check.js";
 
 export { ActorRef, Actors, type Follower, type Listed, Pool, Seat } from "./game/actors.js";
 export type { HeadcountError } from "./errors.js";
+export type { CallOptions, Ending, Handle } from "./handles.js";
 export { Leaderboard, type LeaderboardEntry, type LeaderboardOptions } from "./game/leaderboard.js";
 export { type Handler, type Member, Node, type NodeEvents, type NodeSource, type Told } from "./node.js";
 export { History, type HistoryMessage, type HistoryOptions, type HistorySubscribeOptions } from "./data/history.js";
-export { Lock } from "./data/lock.js";
+export { Lock, type LockOptions } from "./data/lock.js";
 export {
   type Found,
   type Matched,
@@ -30,7 +31,6 @@ export {
   type Change,
   type CountUpdate,
   type Data,
-  type Ending,
   type Others,
   Presence,
   type PresenceCount,

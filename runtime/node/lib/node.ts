@@ -1,41 +1,31 @@
 // A node embedded in this process.
 import { EventEmitter } from "node:events";
 
+import { checkCalls } from "./arguments/check.js";
+import { NODE, NODE_CLASS } from "./arguments/signatures.js";
 import { Actors } from "./game/actors.js";
 import { Channel } from "./data/channel.js";
 import { Dispatcher, nextCallId } from "./native/dispatcher.js";
 import { type HeadcountError, createError } from "./errors.js";
 import type { ValueOptions } from "./data/json-values.js";
 import { Leaderboard, type LeaderboardOptions } from "./game/leaderboard.js";
-import { checkString, toJsonOrWarn } from "./native/json-arguments.js";
+import type { CallOptions, Handle } from "./handles.js";
+import { fromJson, toJson } from "./native/json-arguments.js";
 import { native, modulePath } from "./native/index.js";
 import { readOptions, toPlain } from "./option-values.js";
-import {
-  type NodeOptions,
-  checkRedisOptions,
-  environment,
-  selectsRedis,
-  toOptionError,
-  toToml,
-} from "./options.js";
-import { Lock } from "./data/lock.js";
+import { type NodeOptions, checkRedisOptions, environment, selectsRedis, toOptionError, toToml } from "./options.js";
+import { Lock, type LockOptions } from "./data/lock.js";
 import { Matchmaking } from "./game/matchmaking.js";
-import { type Ending, Presence } from "./data/presence.js";
+import { Presence } from "./data/presence.js";
 import { failAtExit, stopWithProcess } from "./process-end.js";
-import {
-  type ClusterFeature,
-  unsupportedError,
-} from "./native/redis-backend.js";
+import { type ClusterFeature, unsupportedError } from "./native/redis-backend.js";
 import { RoomHost } from "./native/room-host.js";
-import { Rooms, type RoomsOptions } from "./game/rooms.js";
+import { Namespace, Rooms, type RoomsOptions } from "./game/rooms.js";
 import { Roster, type RosterOptions } from "./data/roster.js";
+import { isSignal, untilAborted } from "./native/scope.js";
+import { openStream, startStream } from "./native/streams.js";
 import { warn } from "./warnings.js";
-import {
-  clearTimeout,
-  performance,
-  resolvesWithin,
-  setTimeout,
-} from "./timers.js";
+import { clearTimeout, performance, resolvesWithin, setTimeout } from "./timers.js";
 
 /** The default timeout for requests and `save`, in milliseconds. */
 const DEFAULT_TIMEOUT_MS = 5_000;
@@ -50,16 +40,18 @@ const LOG_TIMEOUT_MS = 500;
 export type Handler = (value: unknown, from: string) => unknown;
 
 /** One node's reply to a request, or an error. */
-export type Told =
-  { reply: unknown; error?: never } | { error: string; reply?: never };
+export type Told = { reply: unknown; error?: never } | { error: string; reply?: never };
 
-async function sendReply(
-  handle: () => unknown,
-  requestId: number,
-): Promise<void> {
+/** The last arguments of a call that has a timeout, in milliseconds. */
+type TimeoutAndOptions = [timeout?: number, options?: CallOptions] | [options: CallOptions];
+
+/** The call's signature has removed the options. */
+const timeoutOf = ([timeout]: TimeoutAndOptions): number => (timeout as number | undefined) ?? DEFAULT_TIMEOUT_MS;
+
+async function sendReply(handle: () => unknown, requestId: number): Promise<void> {
   try {
     const reply: unknown = await handle();
-    native.reply(requestId, toJsonOrWarn(reply));
+    native.reply(requestId, toJson(reply));
   } catch (error) {
     native.reply(requestId, null);
     process.emitWarning(error instanceof Error ? error : String(error));
@@ -93,7 +85,7 @@ function reportFailedLeave(error: unknown): string {
 /** Parses a node's reply. A Rust handler can reply with any bytes. */
 function parseReply(node: string, text: string): Told {
   try {
-    return { reply: JSON.parse(text) as unknown };
+    return { reply: fromJson(text) };
   } catch {
     return {
       error: `the reply from ${node} is not valid JSON; a Rust handler must use serve_bytes and reply with JSON text`,
@@ -145,11 +137,14 @@ export class Node extends EventEmitter<NodeEvents> {
   readonly #delays = new Set<Promise<unknown>>();
   #resolveWasReady: (() => void) | undefined;
   /** Resolves with the first call of `ready` that succeeds. */
-  readonly #wasReady = new Promise<void>(
-    (resolve) => (this.#resolveWasReady = resolve),
-  );
+  readonly #wasReady = new Promise<void>((resolve) => (this.#resolveWasReady = resolve));
   #leaving?: Promise<string>;
   readonly #forgetProcess: () => void;
+
+  static {
+    checkCalls(this, NODE_CLASS);
+    checkCalls(this.prototype, NODE);
+  }
 
   private constructor(id: number, dispatcher: Dispatcher) {
     super();
@@ -157,11 +152,7 @@ export class Node extends EventEmitter<NodeEvents> {
     this.#dispatcher = dispatcher;
     dispatcher.isOnRedis = native.isOnRedis(id);
     dispatcher.handle = native.presence(id);
-    this.presence = new Presence(
-      dispatcher.handle,
-      dispatcher,
-      !dispatcher.isOnRedis,
-    );
+    this.presence = new Presence(dispatcher.handle, dispatcher, !dispatcher.isOnRedis);
     this.#forgetProcess = stopWithProcess({
       flush: () => native.flushAndStop(id),
       leave: () => {
@@ -170,30 +161,26 @@ export class Node extends EventEmitter<NodeEvents> {
       },
     });
     dispatcher.listen(0, {
-      item: (member) =>
-        this.emit("member", JSON.parse(member as string) as Member),
+      item: (member) => this.emit("member", JSON.parse(member as string) as Member),
       end: () => this.#end("it had stopped before"),
     });
   }
 
   /**
    * Starts a node. Resolves once it is listening and has contacted its seeds once. Call [`ready`](Node.ready) to wait
-   * for the cluster's data. On Redis, it resolves once it has its lease.
+   * for the cluster's data. On Redis, it resolves once it has its lease. The node leaves when `signal` aborts.
    */
-  static async start(options: NodeOptions = {}): Promise<Node> {
-    const { fromEnv, ...settings } = readOptions("Node.start", options);
+  static async start(options: NodeOptions & CallOptions = {}): Promise<Node> {
+    const { fromEnv, signal, ...settings } = readOptions("Node.start", options);
+    if (signal && !isSignal(signal))
+      throw createError("BADOPTION", "the option `signal` of Node.start must be an AbortSignal");
+    signal?.throwIfAborted();
     if (fromEnv !== undefined && typeof fromEnv !== "boolean")
-      throw createError(
-        "BADOPTION",
-        `the option \`fromEnv\` must be true or false, not ${JSON.stringify(fromEnv)}`,
-      );
+      throw createError("BADOPTION", `the option \`fromEnv\` must be true or false, not ${JSON.stringify(fromEnv)}`);
     checkRedisOptions(settings.redis);
     const toml = toToml(toPlain(settings));
     if (settings.redis && settings.backend === undefined && !fromEnv)
-      throw createError(
-        "BADOPTION",
-        'the option `redis` needs `backend`, with a URL or "redis"',
-      );
+      throw createError("BADOPTION", 'the option `redis` needs `backend`, with a URL or "redis"');
     const dispatcher = new Dispatcher();
     const call = nextCallId();
     let id: number | undefined;
@@ -201,15 +188,19 @@ export class Node extends EventEmitter<NodeEvents> {
       const wake = (): void => dispatcher.dispatch(native.take(started));
       const started = native.start(toml, wake, call, environment(), fromEnv);
       id = started;
-      await dispatcher.waitFor(call);
-      return new Node(id, dispatcher);
+      await untilAborted(signal, dispatcher.waitFor(call));
+      const node = new Node(id, dispatcher);
+      dispatcher.signals.of(signal)?.add(() => void node.leaveInShutdown());
+      return node;
     } catch (error) {
       if (id !== undefined) native.kill(id);
+      signal?.throwIfAborted();
       throw toOptionError(error as HeadcountError);
     }
   }
 
   /** Waits until this node has loaded the cluster's data. Resolves with a description of where the data came from. */
+  ready(options?: CallOptions): Promise<string>;
   async ready(): Promise<string> {
     const call = nextCallId();
     native.ready(this.#id, call);
@@ -247,10 +238,7 @@ export class Node extends EventEmitter<NodeEvents> {
    */
   forget(name: string, ...others: string[]): void {
     this.#dispatcher.requireCluster("node.forget");
-    const names = [name, ...others].map((it) =>
-      checkString("the name of a node", it),
-    );
-    for (const it of names) native.forget(this.#id, it);
+    for (const it of [name, ...others]) native.forget(this.#id, it);
   }
 
   /**
@@ -276,67 +264,53 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /** Returns the players in a topic, such as a lobby or a room, each with metadata of type `Meta`. */
-  roster<Meta = unknown>(
-    name: string,
-    options: RosterOptions<Meta> = {},
-  ): Roster<Meta> {
-    return new Roster(
-      { node: this.#id, handle: this.presence.handle, name },
-      this.#dispatcher,
-      options,
-    );
+  roster<Meta = unknown>(name: string, options: RosterOptions<Meta> = {}): Roster<Meta> {
+    return new Roster({ node: this.#id, handle: this.presence.handle, name }, this.#dispatcher, options);
   }
 
   /** Returns a pub/sub topic with messages of type `Message`. */
-  channel<Message = unknown>(
-    name: string,
-    options: ValueOptions<Message> = {},
-  ): Channel<Message> {
+  channel<Message = unknown>(name: string, options: ValueOptions<Message> = {}): Channel<Message> {
     return new Channel(this.presence, name, options);
   }
 
   /** Returns a handle to the actors of a kind. The actors are hosted by Rust nodes. */
   actors(kind: string): Actors {
     this.#dispatcher.requireCluster("node.actors");
-    return new Actors(
-      { node: this.#id, name: kind },
-      this.#dispatcher,
-      this.presence,
-    );
+    return new Actors({ node: this.#id, name: kind }, this.#dispatcher, this.presence);
   }
 
   /** Returns the matchmaking of a kind of match: its queues, its players' status, and its game servers. */
   matchmaking(kind: string): Matchmaking {
     this.#dispatcher.requireCluster("node.matchmaking");
-    return new Matchmaking(
-      { node: this.#id, name: kind, allowsServers: true },
-      this.#dispatcher,
-      this.presence,
-    );
+    return new Matchmaking({ node: this.#id, name: kind, allowsServers: true }, this.#dispatcher, this.presence);
   }
 
   /** Opens the leaderboard at `key`. This builds a sorted index, so keep the result, and `close` it when you are done. */
-  async leaderboard(
-    key: string,
-    options: LeaderboardOptions = {},
-  ): Promise<Leaderboard> {
+  async leaderboard(key: string, options: LeaderboardOptions = {}): Promise<Leaderboard> {
     this.#dispatcher.requireCluster("node.leaderboard");
     return Leaderboard.open(this.#id, this.#dispatcher, key, options);
   }
 
   /** Opens a namespace of rooms, such as `"/"`, for sending packets to sockets on any node. */
-  rooms(namespace: string, options: RoomsOptions = {}): Promise<Rooms> {
-    return this.openRooms(namespace, Rooms, options.application);
+  rooms(namespace: string, { application, signal }: RoomsOptions = {}): Promise<Rooms> {
+    const opening = this.openRooms(namespace, Namespace, application).then((opened) => {
+      opened.closeAt(signal);
+      return new Rooms(opened, false);
+    });
+    return untilAborted(signal, opening);
   }
 
-  /** Acquires a cluster-wide lock, waiting until it is available. Waiters on all nodes get it in the order of their calls. */
-  async lock(name: string): Promise<Lock> {
-    return (await Lock.acquire(this.#id, this.#dispatcher, name, true)) as Lock;
+  /**
+   * Acquires a cluster-wide lock, waiting until it is available. Waiters on all nodes get it in the order of their calls.
+   * An abort of `signal` also releases the lock, so use `timeout` to limit only the wait.
+   */
+  lock(name: string, options: LockOptions = {}): Promise<Lock> {
+    return Lock.acquire(this.#id, this.#dispatcher, name, true, options) as Promise<Lock>;
   }
 
   /** Like `lock`, but resolves with `null` if another caller holds the lock, waits for it or has only just released it. */
-  tryLock(name: string): Promise<Lock | null> {
-    return Lock.acquire(this.#id, this.#dispatcher, name, false);
+  tryLock(name: string, options: CallOptions = {}): Promise<Lock | null> {
+    return Lock.acquire(this.#id, this.#dispatcher, name, false, options);
   }
 
   /** @internal */
@@ -366,9 +340,7 @@ export class Node extends EventEmitter<NodeEvents> {
 
   /** @internal Waits until the peers that are not overdue have this node's writes, and fails after `subscribeWait`. */
   async replicate(): Promise<void> {
-    await this.#dispatcher.call((call) =>
-      native.waitForReplication(this.presence.handle, call),
-    );
+    await this.#dispatcher.call((call) => native.waitForReplication(this.presence.handle, call));
   }
 
   /** @internal */
@@ -395,80 +367,53 @@ export class Node extends EventEmitter<NodeEvents> {
    *
    * Rust nodes take part with `serve_bytes` and `ask_bytes`, and JSON text.
    */
-  serve(name: string, handler: Handler): Promise<Ending> {
-    return this.#serve(name, false, (value, from) =>
-      handler(JSON.parse(value as string), from),
-    );
+  serve(name: string, handler: Handler, options: CallOptions = {}): Promise<Handle> {
+    return this.#serve(name, false, (value, from) => handler(fromJson(value as string), from), options);
   }
 
   /** @internal Like `serve`, but requests are bytes. */
-  serveBytes(
-    name: string,
-    handler: (value: Buffer) => unknown,
-  ): Promise<Ending> {
-    return this.#serve(name, true, (value) => handler(value as Buffer));
+  serveBytes(name: string, handler: (value: Buffer) => unknown): Promise<Handle> {
+    return this.#serve(name, true, (value) => handler(value as Buffer), {});
   }
 
-  async #serve(
+  #serve(
     name: string,
     isRaw: boolean,
     handler: (value: string | Buffer, from: string) => unknown,
-  ): Promise<Ending> {
-    const stream = nextCallId();
-    native.serve(this.#id, name, isRaw, stream);
-    this.#dispatcher.listen(stream, {
-      item: (request) => {
-        const [requestId, from, value] = request as [
-          number,
-          string,
-          string | Buffer,
-        ];
-        void sendReply(() => handler(value, from), requestId);
-      },
-      end: () => native.endStream(stream),
-    });
-    await this.#dispatcher.waitFor(stream);
-    return {
-      end: () => {
-        this.#dispatcher.remove(stream);
-        native.endStream(stream);
-      },
+    options: CallOptions,
+  ): Promise<Handle> {
+    const start = (stream: number): void => native.serve(this.#id, name, isRaw, stream);
+    const receive = (request: unknown): void => {
+      const [requestId, from, value] = request as [number, string, string | Buffer];
+      void sendReply(() => handler(value, from), requestId);
     };
+    return openStream(this.#dispatcher, options, (ends) => {
+      const end = (): void => {
+        stream.end();
+        ends.end();
+      };
+      const stream = startStream(this.#dispatcher, start, { end }, receive);
+      return stream;
+    });
   }
 
   /** Sends a request to a node and resolves with its reply. `timeout` is in milliseconds (default 5,000). */
-  async ask(
-    node: string,
-    name: string,
-    value: unknown = null,
-    timeout = DEFAULT_TIMEOUT_MS,
-  ): Promise<unknown> {
+  async ask(node: string, name: string, value: unknown = null, ...rest: TimeoutAndOptions): Promise<unknown> {
     const call = nextCallId();
-    native.ask(this.#id, node, name, toJsonOrWarn(value), timeout, call);
-    const { reply, error } = parseReply(
-      node,
-      (await this.#dispatcher.waitFor(call)) as string,
-    );
+    native.ask(this.#id, node, name, toJson(value), timeoutOf(rest), call);
+    const { reply, error } = parseReply(node, (await this.#dispatcher.waitFor(call)) as string);
     if (error !== undefined) throw createError("UNKNOWN", error);
     return reply;
   }
 
   /** Sends a request to all nodes that serve `name`. Resolves with a `reply` or an `error` for each, by node name. */
-  async askAll(
-    name: string,
-    value: unknown = null,
-    timeout = DEFAULT_TIMEOUT_MS,
-  ): Promise<Record<string, Told>> {
+  async askAll(name: string, value: unknown = null, ...rest: TimeoutAndOptions): Promise<Record<string, Told>> {
     const call = nextCallId();
-    native.askAll(this.#id, name, toJsonOrWarn(value), timeout, call);
+    native.askAll(this.#id, name, toJson(value), timeoutOf(rest), call);
     const results = (await this.#dispatcher.waitFor(call)) as (string | null)[];
     const byNode = Object.create(null) as Record<string, Told>;
     for (let index = 0; index < results.length; index += 3) {
-      const [node, reply, error] = results.slice(index, index + 3) as [
-        string,
-        string,
-        string | null,
-      ];
+      const [node, reply, error] = results.slice(index, index + 3) as [string, string, string | null];
       byNode[node] = error === null ? parseReply(node, reply) : { error };
     }
     return byNode;
@@ -478,33 +423,20 @@ export class Node extends EventEmitter<NodeEvents> {
    * Resolves once `nodes` nodes have persisted everything that this node holds now. A count of 1 means this node, if it
    * has a `dataDir`. Rejects with `NOTSAVED` on failure, after at most `timeout` milliseconds (default 5,000).
    */
-  async save(nodes = 1, timeout = DEFAULT_TIMEOUT_MS): Promise<void> {
+  save(nodes?: number, ...rest: TimeoutAndOptions): Promise<void>;
+  save(options: CallOptions): Promise<void>;
+  async save(nodes: number | CallOptions = 1, ...rest: TimeoutAndOptions): Promise<void> {
+    const timeout = timeoutOf(rest);
     this.#dispatcher.requireCluster("node.save");
-    if (!Number.isInteger(nodes) || nodes < 1)
-      throw createError(
-        "BADOPTION",
-        `the number of nodes to save on must be a positive integer, not ${String(nodes)}`,
-      );
     const deadline = performance.now() + timeout;
     const isEarly = !this.#dispatcher.isReady;
     if (isEarly && !(await resolvesWithin(this.ready(), timeout)))
-      throw createError(
-        "NOTSAVED",
-        "this node is not ready, so earlier calls are still waiting; save again later",
-      );
+      throw createError("NOTSAVED", "this node is not ready, so earlier calls are still waiting; save again later");
     const flushed = this.#dispatcher.order.flush(deadline - performance.now());
     if (flushed && !(await flushed))
-      throw createError(
-        "NOTSAVED",
-        "earlier calls are still waiting for atomic commands; save again later",
-      );
+      throw createError("NOTSAVED", "earlier calls are still waiting for atomic commands; save again later");
     const call = nextCallId();
-    native.save(
-      this.#id,
-      nodes,
-      isEarly || flushed ? deadline - performance.now() : timeout,
-      call,
-    );
+    native.save(this.#id, nodes as number, isEarly || flushed ? deadline - performance.now() : timeout, call);
     await this.#dispatcher.waitFor(call);
   }
 
@@ -519,8 +451,14 @@ export class Node extends EventEmitter<NodeEvents> {
    * `dataDir`, a node on loopback saves the data for the next start. If it cannot, or listens on a network address, this
    * rejects with `DATALOST` once the node has stopped. Set `saveOnLeave` to false if the data is disposable.
    */
+  leave(options?: CallOptions): Promise<string>;
   leave(): Promise<string> {
     return (this.#leaving ??= this.#leave());
+  }
+
+  /** Leaves, at the end of an `await using` block. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.leave();
   }
 
   /** @internal Like `leave`, for a framework's shutdown, which must continue. A loss of data sets the exit code. */
@@ -540,8 +478,7 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   async #leave(): Promise<string> {
-    for (const sent of Array.from(this.flushes, (flush) => flush()))
-      if (sent) await sent;
+    for (const sent of Array.from(this.flushes, (flush) => flush())) if (sent) await sent;
     for (const work of this.#delays) await work;
     const flushed = this.#dispatcher.order.flush(FLUSH_TIMEOUT_MS);
     if (flushed) await flushed;
@@ -551,9 +488,7 @@ export class Node extends EventEmitter<NodeEvents> {
     this.#dispatcher.remove(0);
     native.leave(this.#id, call);
     try {
-      return (await this.#dispatcher
-        .waitFor(call)
-        .catch(reportFailedLeave)) as string;
+      return (await this.#dispatcher.waitFor(call).catch(reportFailedLeave)) as string;
     } finally {
       const logged = writeLog(native.takeLeaveLog());
       this.#end("");
@@ -582,24 +517,17 @@ export class Node extends EventEmitter<NodeEvents> {
 export type NodeSource = NodeOptions | Node | Promise<Node>;
 
 /** Resolves a source to a cluster node for `user`. If `ownsNode` is true, the node was started here and the caller must shut it down. */
-export function resolveNode(
-  source: NodeSource,
-  user: ClusterFeature,
-): { node: Promise<Node>; ownsNode: boolean } {
+export function resolveNode(source: NodeSource, user: ClusterFeature): { node: Promise<Node>; ownsNode: boolean } {
   // Avoid `instanceof`: test runners reload this file for each test, and have their own `Promise`.
   const given = source as Partial<Node & Promise<Node>> | null;
   if (given?.leave ?? given?.then) {
     given.requireCluster?.(user);
-    const node = Promise.resolve(source as Node | Promise<Node>).then((it) =>
-      checkGivenNode(it, user),
-    );
+    const node = Promise.resolve(source as Node | Promise<Node>).then((it) => checkGivenNode(it, user));
     return { node, ownsNode: false };
   }
   if (selectsRedis(source as NodeOptions)) throw unsupportedError(user);
   return {
-    node: Node.start(source as NodeOptions).then((it) =>
-      checkOwnNode(it, user),
-    ),
+    node: Node.start(source as NodeOptions).then((it) => checkOwnNode(it, user)),
     ownsNode: true,
   };
 }
@@ -617,10 +545,7 @@ function checkOwnNode(node: Node, user: ClusterFeature): Node {
 
 function checkGivenNode(node: Node, user: ClusterFeature): Node {
   if (!(node as Partial<Node> | null)?.leave)
-    throw createError(
-      "BADOPTION",
-      `${user} takes a promise of a node, but not a promise of options; await them first`,
-    );
+    throw createError("BADOPTION", `${user} takes a promise of a node, but not a promise of options; await them first`);
   if (node.modulePath !== modulePath)
     throw createError(
       "BADOPTION",

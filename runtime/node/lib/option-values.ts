@@ -14,14 +14,21 @@ export interface PlainOptions {
 /** The options that take a URL. For all others, only a file URL has a meaning: its path. */
 const URL_OPTIONS = new Set(["backend", "redis.sentinels"]);
 
-const tagOf = (value: unknown): string => Object.prototype.toString.call(value).slice("[object ".length, -1);
+export const tagOf = (value: unknown): string => Object.prototype.toString.call(value).slice("[object ".length, -1);
 
 /** Whether a value is an object with named properties, such as a literal, a module or an instance of a class. */
-const isRecord = (value: unknown): value is Record<string, unknown> =>
+export const isRecord = (value: unknown): value is Record<string, unknown> =>
   ["Object", "Module"].includes(tagOf(value)) && !("then" in (value as object) || Symbol.iterator in (value as object));
 
+/** Whether a value is an object without a class. */
+export function isLiteral(value: unknown): value is Record<string, unknown> {
+  if (typeof value !== "object" || value === null) return false;
+  const prototype: unknown = Object.getPrototypeOf(value);
+  return prototype === null || Object.getPrototypeOf(prototype) === null;
+}
+
 /** Names a value's type, but does not show the value, which may be a secret. */
-function describe(value: unknown): string {
+export function describe(value: unknown): string {
   if (value === null || value === undefined || typeof value === "number") return String(value);
   if (typeof value !== "object") return `a ${typeof value}`;
   return "then" in value ? "a promise, which must be awaited first" : `an object of the type ${tagOf(value)}`;

@@ -6,28 +6,50 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::{Either, select};
 use futures::{FutureExt as _, TryFutureExt as _};
 use headcount::{Command, Error, Presence as _, RedisCallKind, Reply};
 use napi::Env;
 use napi::bindgen_prelude::Object;
 use napi_derive::napi;
+use tokio::sync::oneshot;
 
 use crate::bridge::event_queue::{CallId, QueuedEvent};
 use crate::bridge::fast_path::{FastPath, create_function};
 use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error};
 use crate::presence_handles::{Handle, Owner, with_handle};
+use crate::streams::spawn_stream_on;
 
 /// Runs a command. An immediate result is returned; otherwise the result is delivered to `call`.
 #[napi]
 pub fn run(handle_id: u32, args: Vec<Data>, call: CallId) -> Result<ReturnValue, CodedError> {
-    execute(handle_id, args, call, reply_to_value)
+    execute(handle_id, args, call, None, reply_to_value)
+}
+
+/// Like [`run`], for a blocking pop. Ending the stream `call` ends its wait as a timeout does, so
+/// an element that it has already received is still delivered.
+#[napi]
+pub fn run_cancellable(
+    handle_id: u32,
+    args: Vec<Data>,
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
+    let (alive, cancelled) = oneshot::channel();
+    with_handle(handle_id, |handle| {
+        spawn_stream_on(call, &handle.queue, &handle.runtime, async move {
+            let _alive = alive;
+            std::future::pending().await
+        });
+        Ok(())
+    })?;
+    execute(handle_id, args, call, Some(cancelled), reply_to_value)
 }
 
 /// Runs an increment command. The result is a string, because a JavaScript number cannot hold every
 /// 64-bit integer.
 #[napi]
 pub fn count(handle_id: u32, args: Vec<Data>, call: CallId) -> Result<ReturnValue, CodedError> {
-    execute(handle_id, args, call, |reply, is_raw| match reply {
+    execute(handle_id, args, call, None, |reply, is_raw| match reply {
         Reply::Integer(sum) => ReturnValue::Text(sum.to_string()),
         other => reply_to_value(other, is_raw),
     })
@@ -37,6 +59,7 @@ fn execute(
     handle_id: u32,
     args: Vec<Data>,
     call: CallId,
+    cancelled: Option<oneshot::Receiver<()>>,
     convert: impl FnOnce(&Reply, bool) -> ReturnValue + Send + 'static,
 ) -> Result<ReturnValue, CodedError> {
     let args: Vec<Bytes> = args.into_iter().map(Bytes::from).collect();
@@ -59,10 +82,17 @@ fn execute(
         };
         let is_raw = handle.is_raw;
         let result = async move {
-            command
-                .execute(&presence)
-                .await
-                .map(|reply| convert(&reply, is_raw))
+            let reply = match cancelled {
+                None => command.execute(&presence).await,
+                // Boxed, so that the futures of all other commands have no room for a second one.
+                Some(cancelled) => {
+                    match select(Box::pin(command.execute(&presence)), cancelled).await {
+                        Either::Left((reply, _)) => reply,
+                        Either::Right(_) => Ok(Reply::Nil),
+                    }
+                }
+            };
+            reply.map(|reply| convert(&reply, is_raw))
         };
         match awaited_keys.filter(|_| handle.presence.redis().is_some()) {
             None => run_command(handle, call, result),

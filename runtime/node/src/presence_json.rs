@@ -2,13 +2,13 @@
 //!
 //! These views serialize directly, because a tree of values costs several times more than the text.
 
-use std::borrow::Cow;
-
 use bytes::Bytes;
 use headcount::membership::NodeId;
 use headcount::tracking::{Presences, Present};
 use headcount::{Diff, PresenceRef};
 use serde::{Serialize, Serializer};
+
+use crate::bridge::js_values::BytesJson;
 
 #[derive(Serialize)]
 pub(crate) struct DiffJson<'a> {
@@ -27,7 +27,7 @@ pub(crate) struct SessionsJson<'a>(pub(crate) &'a [Present]);
 
 #[derive(Serialize)]
 struct SessionJson<'a> {
-    meta: Cow<'a, str>,
+    meta: BytesJson<'a>,
     node: Option<&'a str>,
     reference: PresenceRef,
 }
@@ -60,7 +60,7 @@ impl Serialize for PresencesJson<'_> {
 impl Serialize for SessionsJson<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.collect_seq(self.0.iter().map(|session| SessionJson {
-            meta: String::from_utf8_lossy(&session.meta),
+            meta: BytesJson(&session.meta),
             node: session.node.as_ref().map(NodeId::whole),
             reference: session.reference,
         }))

@@ -19,7 +19,9 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle as Runtime;
 
 use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
-use crate::bridge::js_values::{CodedError, Data, ReturnValue, closed_error, command_error};
+use crate::bridge::js_values::{
+    BytesJson, CodedError, Data, ReturnValue, closed_error, command_error,
+};
 use crate::bridge::thread_tables::{Table, clear};
 use crate::nodes;
 
@@ -134,11 +136,7 @@ pub fn connect_socket(
             };
             while let Some(event) = next().await {
                 let item = match event {
-                    // An emitter's event with binary data starts with a zero byte, which JSON never
-                    // does.
-                    SocketEvent::Packet(packet) => {
-                        ReturnValue::from_bytes(&packet.payload, packet.payload.starts_with(b"\0"))
-                    }
+                    SocketEvent::Packet(packet) => packet_value(&packet.payload),
                     SocketEvent::Moved { joined, rooms } => {
                         let rooms = rooms.into_iter().map(ReturnValue::Text).collect();
                         ReturnValue::List(vec![
@@ -162,6 +160,15 @@ pub fn connect_socket(
         });
         Ok(())
     })
+}
+
+/// Converts a packet to a string if it is text, and otherwise to a buffer. An emitter's event with
+/// binary data starts with a zero byte, which JSON never does.
+fn packet_value(payload: &[u8]) -> ReturnValue {
+    match str::from_utf8(payload) {
+        Ok(text) if !text.starts_with('\0') => ReturnValue::Text(text.to_owned()),
+        Ok(_) | Err(_) => ReturnValue::from_bytes(payload, true),
+    }
 }
 
 /// Converts a cluster time. What is not a time becomes the earliest or the latest.
@@ -360,7 +367,7 @@ pub fn order_in(
 /// Serializes socket details as JSON.
 pub(crate) fn sockets_to_json(sockets: &[SocketInfo]) -> String {
     let sockets = sockets.iter().map(
-        |socket| json!({ "id": socket.id, "server": socket.node, "rooms": socket.rooms, "data": String::from_utf8_lossy(&socket.data) }),
+        |socket| json!({ "id": socket.id, "server": socket.node, "rooms": socket.rooms, "data": BytesJson(&socket.data) }),
     );
     Value::Array(sockets.collect()).to_string()
 }

@@ -17,7 +17,7 @@ use tokio::runtime::Handle as Runtime;
 use tokio::task::AbortHandle;
 
 use crate::bridge::event_queue::{CallId, EventQueue, QueuedEvent};
-use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error};
+use crate::bridge::js_values::{BytesJson, CodedError, Data, ReturnValue, command_error};
 use crate::bridge::stream_waker::{SharedWork, StreamWaker};
 use crate::bridge::thread_tables::{Table, clear};
 use crate::presence_handles::{Handle, with_handle};
@@ -171,9 +171,9 @@ fn change_to_json(event: &WatchEvent) -> Value {
             "key": lossy_string(key),
             "kind": kind_name(*kind),
             "type": shape.to_string(),
-            "field": field.as_ref().map(lossy_string),
-            "old": old.as_ref().map(lossy_string),
-            "new": new.as_ref().map(lossy_string),
+            "field": field.as_deref().map(BytesJson),
+            "old": old.as_deref().map(BytesJson),
+            "new": new.as_deref().map(BytesJson),
             "node": author.as_ref().and_then(|author| author.node.as_ref()).map(NodeId::whole),
         }),
         WatchEvent::Gap { missed } => json!({ "missed": missed }),

@@ -1,15 +1,15 @@
 // Channels: typed messages from any server to the subscribers on all servers.
 import { isUtf8 } from "node:buffer";
 
-import { checkFunction, checkOptions, checkString } from "../native/json-arguments.js";
+import { checkCalls } from "../arguments/check.js";
+import { CHANNEL } from "../arguments/signatures.js";
+import type { CallOptions, Handle } from "../handles.js";
+import { fromJson } from "../native/json-arguments.js";
 import { type ValueOptions, encode, warnOfUndecodable } from "./json-values.js";
-import type { Ending, Others, Presence } from "./presence.js";
-import { withSignal } from "../native/scope.js";
-import { whenActive } from "../native/streams.js";
+import type { Others, Presence } from "./presence.js";
+import { untilAborted } from "../native/scope.js";
 
-export interface ChannelSubscribeOptions extends Pick<Others, "gap" | "end"> {
-  /** Ends the subscription when it aborts. */
-  signal?: AbortSignal | undefined;
+export interface ChannelSubscribeOptions extends Pick<Others, "gap" | "end" | "signal"> {
   /** Called with a message that is not valid JSON, or that `parse` rejects. Without it, such a message emits a warning. */
   undecodable?: ((bytes: Buffer, error: unknown) => void) | undefined;
 }
@@ -28,17 +28,20 @@ export class Channel<Message = unknown> {
   readonly #presence: Presence;
   readonly #parse: ValueOptions<Message>["parse"];
 
+  static {
+    checkCalls(this.prototype, CHANNEL);
+  }
+
   /** @internal */
   constructor(presence: Presence, name: string, options: ValueOptions<Message>) {
-    checkOptions("channel", options, { parse: "function" });
-    this.name = checkString("a channel's name", name);
+    this.name = name;
     this.#presence = presence;
     this.#parse = options.parse;
   }
 
   /** Sends a message to all subscribers, including this node's. It never waits for them. */
-  publish(message: Message): Promise<void> {
-    return this.#presence.tolerateOutage(this.#publish(message));
+  publish(message: Message, options?: CallOptions): Promise<void> {
+    return this.#presence.tolerateOutage(untilAborted(options?.signal, this.#publish(message)));
   }
 
   async #publish(message: Message): Promise<void> {
@@ -46,9 +49,7 @@ export class Channel<Message = unknown> {
   }
 
   /** Calls `listener` with each message. Resolves once every live node knows about the subscription. */
-  async subscribe(listener: (message: Message) => void, options: ChannelSubscribeOptions = {}): Promise<Ending> {
-    checkFunction("the listener of subscribe", listener);
-    checkOptions("subscribe", options, { signal: "object", gap: "function", undecodable: "function", end: "function" });
+  async subscribe(listener: (message: Message) => void, options: ChannelSubscribeOptions = {}): Promise<Handle> {
     const receive = (payload: string | Buffer): void => {
       let message: Message;
       try {
@@ -60,16 +61,14 @@ export class Channel<Message = unknown> {
       }
       listener(message);
     };
-    const callbacks: Others = { prefersText: true, end: (error) => options.end?.(error) };
+    const callbacks: Others = { prefersText: true, signal: options.signal, end: (error) => options.end?.(error) };
     if (options.gap) callbacks.gap = options.gap.bind(options);
-    return withSignal(options.signal, (scope) =>
-      whenActive(this.#presence.raw().startSubscription(this.name, receive, callbacks), scope),
-    );
+    return this.#presence.raw().subscribe(this.name, receive, callbacks);
   }
 
   #decode(payload: string | Buffer): Message {
     if (typeof payload !== "string" && !isUtf8(payload)) throw new SyntaxError("the message is not valid UTF-8");
-    const value: unknown = payload.length === 0 ? null : JSON.parse(payload.toString());
+    const value: unknown = payload.length === 0 ? null : fromJson(payload.toString());
     return this.#parse ? this.#parse(value) : (value as Message);
   }
 }

@@ -1,11 +1,15 @@
 // Topics that keep their last messages.
+import { checkCalls } from "../arguments/check.js";
+import { HISTORY } from "../arguments/signatures.js";
+import type { CallOptions, Handle } from "../handles.js";
 import { keyName, snapshot } from "../native/call-order.js";
 import type { Dispatcher } from "../native/dispatcher.js";
 import { type HeadcountError, needsLeader } from "../errors.js";
 import { type Data, type NativeValue, native } from "../native/index.js";
 import { tolerateOutage } from "../native/outages.js";
-import type { Ending, Presence } from "./presence.js";
-import { openStream, warnOfGap } from "../native/streams.js";
+import type { Presence } from "./presence.js";
+import { untilAborted } from "../native/scope.js";
+import { openStream, startStream, warnOfGap } from "../native/streams.js";
 
 /** The limits that each `publish` applies. */
 export interface HistoryOptions {
@@ -21,7 +25,7 @@ export interface HistoryMessage<Value = string> {
   payload: Value;
 }
 
-export interface HistorySubscribeOptions {
+export interface HistorySubscribeOptions extends CallOptions {
   /** The id of the last message seen. Without it, the subscription starts at the oldest stored message. */
   after?: string | null | undefined;
   /** Called where messages are or may be missing. Without it, a gap emits a warning. */
@@ -46,6 +50,10 @@ export class History<Value extends string | Buffer = string> {
   readonly #keys: [string];
   readonly #options: HistoryOptions;
 
+  static {
+    checkCalls(this.prototype, HISTORY);
+  }
+
   /** @internal */
   constructor(presence: Presence<Value>, dispatcher: Dispatcher, topic: Data, options: HistoryOptions) {
     this.#presence = presence;
@@ -59,8 +67,8 @@ export class History<Value extends string | Buffer = string> {
    * Appends a message. Resolves with its id once most voters have it. Without a leader, it rejects with `TRYAGAIN` and
    * emits a warning. That rejection does not end the process if you ignore the promise.
    */
-  publish(message: Data): Promise<string> {
-    return tolerateOutage(this.#append(message), needsLeader);
+  publish(message: Data, options?: CallOptions): Promise<string> {
+    return tolerateOutage(untilAborted(options?.signal, this.#append(message)), needsLeader);
   }
 
   async #append(message: Data): Promise<string> {
@@ -82,24 +90,22 @@ export class History<Value extends string | Buffer = string> {
   async subscribe(
     listener: (message: HistoryMessage<Value>) => void,
     options: HistorySubscribeOptions = {},
-  ): Promise<Ending> {
+  ): Promise<Handle> {
     const { after } = options;
     const receive = (item: NativeValue): void => {
       if (item !== null) listener(toMessage(item));
       else if (options.gap) options.gap();
       else warnOfGap("history subscription", this.#topic);
     };
-    return this.#presence.inOrder(this.#keys, "local", [], (handle) =>
-      openStream(
-        this.#dispatcher,
-        (stream) => native.historySubscribe(handle, this.#topic, after, stream),
-        options,
-        receive,
-      ),
-    );
+    const opening = this.#presence.inOrder(this.#keys, "local", [], (handle) => {
+      const start = (stream: number): void => native.historySubscribe(handle, this.#topic, after, stream);
+      return openStream(this.#dispatcher, options, (ends) => startStream(this.#dispatcher, start, ends, receive));
+    });
+    return untilAborted(options.signal, Promise.resolve(opening));
   }
 
   /** Removes all messages. Later messages still get greater ids. */
+  clear(options?: CallOptions): Promise<void>;
   async clear(): Promise<void> {
     await this.#presence.inOrder(this.#keys, "atomic", [], (handle) =>
       this.#dispatcher.call((call) => native.historyClear(handle, this.#topic, call)),

@@ -1,14 +1,13 @@
 // The JSON values of rosters and channels. They have no envelope, so that other languages read and write the same values.
-import { createError } from "../errors.js";
 import { toJson } from "../native/json-arguments.js";
-import { isSignal } from "../native/scope.js";
 import { warnRarely } from "../warnings.js";
 
 /**
- * How a roster or a channel reads its JSON values. An empty value reads as `null`. Writing `NaN`, a `Map` or a `Set`
- * fails with `BADOPTION`, because JSON would lose them. An `Error` becomes `{ name, message }` with its own
- * properties, and an `ArrayBuffer` what a `Buffer` does. Other objects without a JSON form, such as a promise, cause a
- * warning.
+ * How a roster or a channel reads its JSON values. An empty value reads as `null`.
+ *
+ * Bytes of any type, at any depth, arrive as a `Buffer`. Other languages see `{ "type": "Buffer", "data": [1, 2] }`. An
+ * `Error` becomes `{ name, message }` with its own properties. Writing what JSON would lose, such as `NaN`, a `Map`, a
+ * `Set`, a promise or a function, fails with `BADOPTION`.
  */
 export interface ValueOptions<Value> {
   /**
@@ -27,19 +26,7 @@ export interface ValueOptions<Value> {
 }
 
 export function encode(value: unknown): string {
-  if (isSignal((value as { signal?: unknown } | null | undefined)?.signal))
-    throw createError(
-      "BADOPTION",
-      "a value cannot contain a signal; pass the options after the value, which may be null",
-    );
-  let json;
-  try {
-    json = toJson(value) as string | undefined;
-  } catch (error) {
-    if (!(error instanceof TypeError)) throw error;
-    throw createError("BADOPTION", `the value cannot be serialized as JSON: ${error.message}`);
-  }
-  if (json === undefined) throw createError("BADOPTION", `a ${typeof value} cannot be serialized as JSON`);
+  const json = toJson(value);
   return json.includes("\\ud") ? replaceLoneSurrogates(json) : json;
 }
 

@@ -1,11 +1,10 @@
 // A roster's offline events: the calls of its handler, and their acknowledgements.
 import type { Dispatcher } from "../native/dispatcher.js";
-import type { HeadcountError } from "../errors.js";
+import { type HeadcountError, createError } from "../errors.js";
 import { type NativeValue, type RosterName, native } from "../native/index.js";
-import { checkInteger, checkOptions } from "../native/json-arguments.js";
-import type { Ending } from "./presence.js";
-import { withSignal } from "../native/scope.js";
-import { startStream, whenActive } from "../native/streams.js";
+import type { Handle } from "../handles.js";
+import { fromJson } from "../native/json-arguments.js";
+import { openStream, startStream } from "../native/streams.js";
 import { clearTimeout, setTimeout } from "../timers.js";
 import { warnRarely } from "../warnings.js";
 
@@ -32,13 +31,16 @@ export interface RosterOfflineOptions {
   end?: (error?: HeadcountError) => void;
 }
 
-const DAY_MS = 86_400_000;
-
 /** How long a stream that is ended waits for the calls of its handler. */
 const DRAIN_TIMEOUT_MS = 2000;
 
-/** The roster and the delay of each node's open streams. */
-const openStreams = new WeakMap<Dispatcher, Set<{ name: string; after: number }>>();
+/** A stream's roster and its delay. */
+interface OpenStream {
+  name: string;
+  after: number;
+}
+
+const openStreams = new WeakMap<Dispatcher, Set<OpenStream>>();
 
 /** @internal */
 export async function handleOfflineEvents(
@@ -46,15 +48,14 @@ export async function handleOfflineEvents(
   roster: RosterName,
   handler: (event: RosterOfflineEvent<unknown>) => unknown,
   options: RosterOfflineOptions,
-): Promise<Ending> {
-  checkOptions("onOffline", options, { after: "number", signal: "object", end: "function" });
-  const after = checkInteger("after, in milliseconds,", options.after, 1000, DAY_MS);
+): Promise<Handle> {
+  const { after } = options;
   const running = new Set<Promise<void>>();
   let id = 0;
   let isEnded = false;
 
   const handle = async (json: NativeValue): Promise<void> => {
-    const { number, ...event } = JSON.parse(json as string) as RosterOfflineEvent<unknown> & { number: number };
+    const { number, ...event } = fromJson(json as string) as RosterOfflineEvent<unknown> & { number: number };
     let isHandled = !isEnded;
     try {
       if (!isEnded) await handler(event);
@@ -70,11 +71,17 @@ export async function handleOfflineEvents(
     running.add(call);
   };
 
-  return withSignal(options.signal, (scope) => {
+  return openStream(dispatcher, options, (ends) => {
+    const streams = checkDelay(dispatcher, roster.name, after);
     const start = (stream: number): void => native.watchOffline(roster, after, (id = stream));
-    const callbacks = { end: (error?: HeadcountError) => isEnded || options.end?.(error) };
-    const stream = startStream(dispatcher, start, callbacks, receive);
-    const unregister = register(dispatcher, roster.name, after);
+    const entry = { name: roster.name, after };
+    const unregister = (): void => void streams.delete(entry);
+    const onEnd = (error?: HeadcountError): void => {
+      unregister();
+      if (!isEnded) ends.end(error);
+    };
+    const stream = startStream(dispatcher, start, { end: onEnd }, receive);
+    streams.add(entry);
     stream.active.catch(unregister);
     // The next handler would repeat the events whose calls are still running.
     const end = (): void => {
@@ -90,22 +97,20 @@ export async function handleOfflineEvents(
         stream.end();
       });
     };
-    return whenActive({ active: stream.active, end }, scope);
+    return { active: stream.active, end };
   });
 }
 
-/** Warns if another stream of the node has another delay. Returns what undoes this. */
-function register(dispatcher: Dispatcher, name: string, after: number): () => void {
+/** Refuses a second delay for one roster, since only one handler would get the events. Returns the node's open streams. */
+function checkDelay(dispatcher: Dispatcher, name: string, after: number): Set<OpenStream> {
   const streams = openStreams.get(dispatcher) ?? new Set();
   openStreams.set(dispatcher, streams);
   for (const other of streams) {
     if (other.name !== name || other.after === after) continue;
-    warnRarely(
-      "offline handlers with different delays",
-      `the roster ${JSON.stringify(name.slice(0, 100))} has handlers of onOffline with different delays, and only one of them gets the events; for two jobs, use two rosters`,
+    throw createError(
+      "BADOPTION",
+      `the roster ${JSON.stringify(name.slice(0, 100))} already has a handler of onOffline with another delay, and only one of them would get the events; for two jobs, use two rosters`,
     );
   }
-  const stream = { name, after };
-  streams.add(stream);
-  return () => void streams.delete(stream);
+  return streams;
 }

@@ -1,54 +1,53 @@
 // A node's data and pub/sub API. Methods are named after the Redis commands.
+import { checkCalls } from "../arguments/check.js";
+import { PRESENCE } from "../arguments/signatures.js";
+import { type NativeBytes, fromNativeBytes } from "../bytes.js";
 import { type CallKind, type CallOrder, snapshot } from "../native/call-order.js";
 import { type Dispatcher, nextCallId } from "../native/dispatcher.js";
-import { type HeadcountError, createError } from "../errors.js";
+import type { HeadcountError } from "../errors.js";
+import { type CallOptions, type Handle, type Variadic, toHandle } from "../handles.js";
 import { History, type HistoryOptions } from "./history.js";
 import { type Data, type NativeValue, fastPaths, native } from "../native/index.js";
-import { type StartedStream, openStream, reportGap, startStream, whenActive } from "../native/streams.js";
-import { checkInteger, checkOptions } from "../native/json-arguments.js";
-import { type Scope, endAll, withSignal } from "../native/scope.js";
+import { type EndCallback, type StartedStream, openStream, reportGap, startStream } from "../native/streams.js";
+import { eitherScope, endAll, untilAborted } from "../native/scope.js";
 import { startWatch } from "../native/shared-watches.js";
 import { type Tracked, track } from "./tracked.js";
 import { sleep } from "../timers.js";
 
 export type { Data } from "../native/index.js";
-
-/** A subscription, session or other resource that stays active until `end` is called. */
-export interface Ending {
-  end(): void;
-}
+export type { Ending } from "../handles.js";
 
 /** A change to a key, as observed by this node. */
-export interface Change {
+export interface Change<Value = string> {
   key: string;
   kind: "set" | "added" | "pushed" | "removed" | "expired" | "deadline";
   type: "string" | "set" | "hash" | "list";
   /** The hash field or set member that changed. */
-  field: string | null;
-  old: string | null;
-  new: string | null;
+  field: Value | null;
+  old: Value | null;
+  new: Value | null;
   /** The node that made the change, if known. */
   node: string | null;
 }
 
 /** A tracked session, such as a player's connection. */
-export interface Session {
+export interface Session<Value = string> {
   reference: string;
   node: string | null;
-  meta: string;
+  meta: Value;
 }
 
 /** Tracked sessions, grouped by key. */
-export type Sessions = Record<string, Session[]>;
+export type Sessions<Value = string> = Record<string, Session<Value>[]>;
 
 /** The sessions that have joined and left a topic. */
-export interface PresenceDiff {
+export interface PresenceDiff<Value = string> {
   /** Keys that had no session and now have one. */
   arrived: string[];
   /** Keys that had a session and now have none. */
   gone: string[];
-  joins: Sessions;
-  leaves: Sessions;
+  joins: Sessions<Value>;
+  leaves: Sessions<Value>;
   /** `true` in the first diff, which lists everyone who is present. */
   snapshot?: boolean;
 }
@@ -68,14 +67,14 @@ export interface CountUpdate {
 }
 
 /** Some of a topic's players, in the byte order of their keys. */
-export interface PresencePage {
-  players: { key: string; sessions: Session[] }[];
+export interface PresencePage<Value = string> {
+  players: { key: string; sessions: Session<Value>[] }[];
   /** The `after` of the next page, or `null` on the last. It is a `Buffer` only if the last key is not valid UTF-8. */
-  next: Data | null;
+  next: string | Buffer | null;
 }
 
-/** Optional callbacks of a subscription or watch: `gap` for missed events, and `end` for when the node stops. */
-export interface Others {
+/** The options of a subscription or watch: its `signal`, `gap` for missed events, and `end` for when the node stops. */
+export interface Others extends CallOptions {
   /** @internal Makes a subscription wait only for the nodes that respond promptly. */
   isInternal?: boolean;
   /** @internal Makes a `raw` handle pass short messages as strings, if they are valid UTF-8. */
@@ -95,11 +94,6 @@ const MAX_ACK_COUNT = 2 ** 31 - 1;
 function encodeAckCount(nodes: number | "majority" | "all"): number {
   if (nodes === "all") return 0;
   if (nodes === "majority") return -1;
-  if (!Number.isInteger(nodes) || nodes < 0)
-    throw createError(
-      "BADOPTION",
-      `the number of nodes to wait for must be a non-negative integer, "majority" or "all", not ${String(nodes)}`,
-    );
   return nodes === 0 ? -2 : Math.min(nodes, MAX_ACK_COUNT);
 }
 
@@ -110,8 +104,10 @@ const ENDED_HANDLE = 2 ** 32 - 1;
 const MAX_POP_CHECK_INTERVAL_MS = 100;
 
 /**
- * A handle to a node's data and topics. Values are strings, numbers or `Uint8Array`s, and are returned as strings, or
+ * A handle to a node's data and topics. Values are strings, numbers or bytes, and are returned as strings, or
  * as `Buffer`s after {@link raw}. Promises reject with a {@link HeadcountError}.
+ *
+ * Commands take no flags such as `"EX"` or `"NX"`, and refuse them. Each takes `{ signal }` as its last argument.
  *
  * ## Before the node is ready
  *
@@ -153,7 +149,8 @@ export class Presence<Value extends string | Buffer = string> {
   #handle: number;
   readonly #dispatcher: Dispatcher;
   /** Shared by a session's handles. Each of them, and each tracked session, would keep the session open. */
-  readonly #scope: Scope | undefined;
+  readonly #scope: Set<() => void> | undefined;
+  readonly #isRaw: boolean;
   readonly #order: CallOrder;
   /** Whether a ready node's commands complete synchronously and return strings, so that the fast paths can be used. */
   readonly #useFastPaths: boolean;
@@ -166,19 +163,25 @@ export class Presence<Value extends string | Buffer = string> {
   /** By their arguments, because a native handle lasts as long as its node or session. */
   #acknowledged?: Map<string, Presence<Value>>;
 
+  static {
+    checkCalls(this.prototype, PRESENCE);
+  }
+
   /** @internal */
   constructor(
     handle: number,
     dispatcher: Dispatcher,
     useFastPaths = true,
     incrementKind: CallKind = "local",
-    scope?: Scope,
+    isRaw = false,
+    scope?: Set<() => void>,
   ) {
     this.#handle = handle;
     this.#dispatcher = dispatcher;
     this.#order = dispatcher.order;
     this.#useFastPaths = useFastPaths;
     this.#incrementKind = incrementKind;
+    this.#isRaw = isRaw;
     this.#scope = scope;
     scope?.add(() => this.#endHandle());
   }
@@ -251,8 +254,6 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async #incrementBigInt(by: bigint, command: string, key: Data, ...field: Data[]): Promise<bigint> {
-    if (typeof by !== "bigint")
-      throw createError("InvalidArg", `the increment must be a BigInt, such as 5n, but its type is ${typeof by}`);
     const sum = this.inOrder(
       [key],
       this.#incrementKind,
@@ -263,13 +264,59 @@ export class Presence<Value extends string | Buffer = string> {
     return BigInt((await sum) as string);
   }
 
-  async #blockingPop(command: string, keys: Data[], seconds: number): Promise<[string, Value] | null> {
-    return (await this.inOrder(keys, "blockingPop", keys, (handle, keys) => {
-      const popped = this.#execute(handle, [command, ...keys, seconds]);
+  /** An abort keeps a pop from starting. One that has started may have an element, which a rejection would lose. */
+  async #pop(
+    keys: Data[],
+    kind: CallKind,
+    signal: AbortSignal | undefined,
+    start: (handle: number, keys: Data[]) => Promise<NativeValue> | NativeValue,
+  ): Promise<NativeValue> {
+    if (!signal) return this.inOrder(keys, kind, keys, start);
+    let hasStarted = false;
+    const popping = this.inOrder(keys, kind, keys, (handle, keys) => {
+      signal.throwIfAborted();
+      hasStarted = true;
+      return start(handle, keys);
+    });
+    const popped = await untilAborted(signal, Promise.resolve(popping), () => !hasStarted);
+    if (popped === null) signal.throwIfAborted();
+    return popped;
+  }
+
+  #popNow(command: string, key: Data, signal: AbortSignal | undefined): Promise<Value | null> {
+    const start = (handle: number, keys: Data[]) => this.#execute(handle, [command, ...keys]);
+    return this.#pop([key], "atomic", signal, start) as Promise<Value | null>;
+  }
+
+  #blockingPop(
+    command: string,
+    keys: Data[],
+    seconds: number,
+    signal: AbortSignal | undefined,
+  ): Promise<[string, Value] | null> {
+    return this.#pop(keys, "blockingPop", signal, (handle, keys) => {
+      const args = [command, ...keys, seconds];
+      const popped = signal ? this.#executeUntilAborted(handle, args, signal) : this.#execute(handle, args);
       if (popped instanceof Promise && !this.#dispatcher.isOnRedis && anyExists(handle, keys))
         this.#order.hold(keys, "blockingPop", untilServedOrBlocked(handle, keys.map(snapshot), popped));
       return popped;
-    })) as [string, Value] | null;
+    }) as Promise<[string, Value] | null>;
+  }
+
+  /** An abort ends the wait as a timeout does. */
+  async #executeUntilAborted(handle: number, args: Data[], signal: AbortSignal): Promise<NativeValue> {
+    const call = nextCallId();
+    const scope = this.#dispatcher.signals.of(signal);
+    const cancel = (): void => native.endStream(call);
+    try {
+      const result = native.runCancellable(handle, args, call);
+      if (result !== undefined) return result;
+      scope?.add(cancel);
+      return await this.#dispatcher.waitFor(call);
+    } finally {
+      scope?.delete(cancel);
+      cancel();
+    }
   }
 
   /** Returns a handle that writes ephemeral entries, which are removed when this node leaves or crashes. */
@@ -279,6 +326,7 @@ export class Presence<Value extends string | Buffer = string> {
       this.#dispatcher,
       this.#useFastPaths,
       this.#incrementKind,
+      this.#isRaw,
     ));
   }
 
@@ -286,19 +334,33 @@ export class Presence<Value extends string | Buffer = string> {
    * Returns a handle that writes ephemeral entries, which are removed when `end` is called or this node stops. `end` also
    * ends the handles from its `raw`, `atomic` and `acknowledged`.
    */
-  session(): Presence<Value> & Ending {
-    const scope: Scope = new Set();
+  session(options?: CallOptions): Presence<Value> & Handle {
+    const scope = new Set<() => void>();
+    const signalScope = this.#dispatcher.signals.of(options?.signal);
     const handle = native.derive(this.#handle, "session");
-    const session = new Presence<Value>(handle, this.#dispatcher, this.#useFastPaths, this.#incrementKind, scope);
+    const session = new Presence<Value>(
+      handle,
+      this.#dispatcher,
+      this.#useFastPaths,
+      this.#incrementKind,
+      this.#isRaw,
+      scope,
+    );
     const end = (): void => {
+      signalScope?.delete(end);
       endAll(scope);
       if (this.#dispatcher.isOnRedis) native.followEndedSessions(this.#dispatcher.handle);
     };
-    return Object.assign(session, { end });
+    signalScope?.add(end);
+    return Object.assign(session, toHandle(end));
   }
 
-  #derive<Other extends string | Buffer>(handle: number, incrementKind = this.#incrementKind): Presence<Other> {
-    return new Presence<Other>(handle, this.#dispatcher, false, incrementKind, this.#scope);
+  #derive<Other extends string | Buffer>(
+    handle: number,
+    incrementKind = this.#incrementKind,
+    isRaw = this.#isRaw,
+  ): Presence<Other> {
+    return new Presence<Other>(handle, this.#dispatcher, false, incrementKind, isRaw, this.#scope);
   }
 
   /**
@@ -309,9 +371,9 @@ export class Presence<Value extends string | Buffer = string> {
     return (this.#atomic ??= this.#derive<Value>(native.derive(this.#handle, "atomic"), "atomic"));
   }
 
-  /** Returns a handle that reads values as `Buffer`s instead of strings. */
+  /** Returns a handle that reads values, messages and metadata as `Buffer`s instead of strings. */
   raw(): Presence<Buffer> {
-    return (this.#raw ??= this.#derive<Buffer>(native.derive(this.#handle, "raw")));
+    return (this.#raw ??= this.#derive<Buffer>(native.derive(this.#handle, "raw"), this.#incrementKind, true));
   }
 
   /**
@@ -328,28 +390,42 @@ export class Presence<Value extends string | Buffer = string> {
     return handle;
   }
 
+  get(key: Data, options?: CallOptions): Promise<Value | null>;
   async get(key: Data): Promise<Value | null> {
     return (
       this.#isFast(key) ? fastPaths.get(this.#handle, key) : await this.#run("local", "GET", key)
     ) as Value | null;
   }
 
+  set(key: Data, value: Data, options?: CallOptions): Promise<void>;
   async set(key: Data, value: Data): Promise<void> {
     if (this.#isFast(key)) fastPaths.set(this.#handle, key, value);
     else await this.#run("local", "SET", key, value);
   }
 
+  /** Sets a key that expires. As in Colyseus, and unlike in Redis, the value comes before the seconds. */
+  setex(key: Data, value: Data, seconds: number, options?: CallOptions): Promise<void>;
   async setex(key: Data, value: Data, seconds: number): Promise<void> {
     await this.#run("local", "SETEX", key, seconds, value);
   }
 
   /** Atomically sets a key if it does not exist. Of concurrent callers in the cluster, only one gets `true`. */
-  async setNx(key: Data, value: Data, seconds?: number): Promise<boolean> {
+  setNx(key: Data, value: Data, seconds?: number, options?: CallOptions): Promise<boolean>;
+  setNx(key: Data, value: Data, options: CallOptions): Promise<boolean>;
+  async setNx(key: Data, value: Data, seconds?: number | CallOptions): Promise<boolean> {
     return (
-      (await this.#run("atomic", "SET", key, value, "NX", ...(seconds === undefined ? [] : ["EX", seconds]))) !== null
+      (await this.#run(
+        "atomic",
+        "SET",
+        key,
+        value,
+        "NX",
+        ...(seconds === undefined ? [] : ["EX", seconds as number]),
+      )) !== null
     );
   }
 
+  getset(key: Data, value: Data, options?: CallOptions): Promise<Value | null>;
   async getset(key: Data, value: Data): Promise<Value | null> {
     return (await this.#run("atomic", "GETSET", key, value)) as Value | null;
   }
@@ -357,6 +433,7 @@ export class Presence<Value extends string | Buffer = string> {
   /**
    * Atomically sets a key to `next` if it holds `expected`, where `null` means no value. Resolves with `true` if so.
    */
+  compareAndSet(key: Data, expected: Data | null, next: Data | null, options?: CallOptions): Promise<boolean>;
   async compareAndSet(key: Data, expected: Data | null, next: Data | null): Promise<boolean> {
     const args: [Data, Data | null, Data | null] = [key, expected, next];
     return (
@@ -366,35 +443,43 @@ export class Presence<Value extends string | Buffer = string> {
     );
   }
 
+  exists(...keys: Variadic<Data>): Promise<number>;
   async exists(...keys: Data[]): Promise<number> {
     return (await this.#runOn(keys, "local", ["EXISTS", ...keys])) as number;
   }
 
+  del(...keys: Variadic<Data>): Promise<number>;
   async del(...keys: Data[]): Promise<number> {
     return (await this.#runOn(keys, "local", ["DEL", ...keys])) as number;
   }
 
+  expire(key: Data, seconds: number, options?: CallOptions): Promise<boolean>;
   async expire(key: Data, seconds: number): Promise<boolean> {
     return (await this.#run("local", "EXPIRE", key, seconds)) === 1;
   }
 
+  persist(key: Data, options?: CallOptions): Promise<boolean>;
   async persist(key: Data): Promise<boolean> {
     return (await this.#run("local", "PERSIST", key)) === 1;
   }
 
   /** Resolves with the seconds until the key expires, -1 if it has no expiry, or -2 if it does not exist. */
+  ttl(key: Data, options?: CallOptions): Promise<number>;
   async ttl(key: Data): Promise<number> {
     return (await this.#run("local", "TTL", key)) as number;
   }
 
+  incr(key: Data, options?: CallOptions): Promise<number>;
   async incr(key: Data): Promise<number> {
     return this.increment(key, 1);
   }
 
+  decr(key: Data, options?: CallOptions): Promise<number>;
   async decr(key: Data): Promise<number> {
     return this.increment(key, -1);
   }
 
+  incrby(key: Data, by: number, options?: CallOptions): Promise<number>;
   async incrby(key: Data, by: number): Promise<number> {
     return this.increment(key, by);
   }
@@ -407,19 +492,21 @@ export class Presence<Value extends string | Buffer = string> {
    * if ((await presence.incrbyExpireNx(`logins:${name}`, 1, 60)) > 5) return refuse("too many attempts");
    * ```
    */
+  incrbyExpireNx(key: Data, by: number, seconds: number, options?: CallOptions): Promise<number>;
   async incrbyExpireNx(key: Data, by: number, seconds: number): Promise<number> {
-    checkInteger("the increment", by, Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
-    const args: [Data, number, number] = [key, by, checkInteger("the expiry, in seconds,", seconds, 1)];
+    const args: [Data, number, number] = [key, by, seconds];
     return (await this.inOrder([key], this.#incrementKind, args, (handle, args) =>
       this.#dispatcher.call((call) => native.incrbyExpireNx(handle, ...args, call)),
     )) as number;
   }
 
   /** Like `incrby`, for values beyond 2^53, up to 64 bits. `by` is a BigInt such as `5n`. */
+  incrbyBigInt(key: Data, by: bigint, options?: CallOptions): Promise<bigint>;
   async incrbyBigInt(key: Data, by: bigint): Promise<bigint> {
     return this.#incrementBigInt(by, "INCRBY", key);
   }
 
+  sadd(key: Data, ...members: Variadic<Data>): Promise<number>;
   async sadd(key: Data, ...members: Data[]): Promise<number> {
     const [member] = members;
     if (this.#isFast(key) && members.length === 1 && member !== undefined)
@@ -427,35 +514,57 @@ export class Presence<Value extends string | Buffer = string> {
     return (await this.#run("local", "SADD", key, ...members)) as number;
   }
 
+  srem(key: Data, ...members: Variadic<Data>): Promise<number>;
   async srem(key: Data, ...members: Data[]): Promise<number> {
     return (await this.#run("local", "SREM", key, ...members)) as number;
   }
 
+  smembers(key: Data, options?: CallOptions): Promise<Value[]>;
   async smembers(key: Data): Promise<Value[]> {
     return (await this.#run("local", "SMEMBERS", key)) as Value[];
   }
 
+  sismember(key: Data, member: Data, options?: CallOptions): Promise<boolean>;
   async sismember(key: Data, member: Data): Promise<boolean> {
     return this.#isFast(key)
       ? fastPaths.sismember(this.#handle, key, member)
       : (await this.#run("local", "SISMEMBER", key, member)) === 1;
   }
 
+  scard(key: Data, options?: CallOptions): Promise<number>;
   async scard(key: Data): Promise<number> {
     return (await this.#run("local", "SCARD", key)) as number;
   }
 
+  sinter(...keys: Variadic<Data>): Promise<Value[]>;
   async sinter(...keys: Data[]): Promise<Value[]> {
     return (await this.#runOn(keys, "local", ["SINTER", ...keys])) as Value[];
   }
 
   /** Sets a hash field. Resolves with `true` if the field is new. */
-  async hset(key: Data, field: Data, value: Data): Promise<boolean> {
+  hset(key: Data, field: Data, value: Data, options?: CallOptions): Promise<boolean>;
+  /** Sets several fields in one step. Resolves with the number of new ones. */
+  hset(
+    key: Data,
+    fields: Record<string, Data> | ReadonlyMap<Data, Data> | readonly Data[],
+    options?: CallOptions,
+  ): Promise<number>;
+  hset(
+    key: Data,
+    field: Data,
+    value: Data,
+    ...pairs: [Data, Data, ...Data[]] | [Data, Data, ...Data[], CallOptions]
+  ): Promise<number>;
+  async hset(key: Data, ...args: unknown[]): Promise<boolean | number> {
+    // The signature turns several fields into one array.
+    if (Array.isArray(args[0])) return (await this.#run("local", "HSET", key, ...(args[0] as Data[]))) as number;
+    const [field, value] = args as [Data, Data];
     return this.#isFast(key)
       ? fastPaths.hset(this.#handle, key, field, value)
       : (await this.#runOnField("local", "HSET", key, field, value)) === 1;
   }
 
+  hget(key: Data, field: Data, options?: CallOptions): Promise<Value | null>;
   async hget(key: Data, field: Data): Promise<Value | null> {
     return (
       this.#isFast(key) ? fastPaths.hget(this.#handle, key, field) : await this.#runOnField("local", "HGET", key, field)
@@ -463,6 +572,7 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   /** Resolves with all fields of a hash. Field names are strings, even on a `raw()` handle. */
+  hgetall(key: Data, options?: CallOptions): Promise<Record<string, Value>>;
   async hgetall(key: Data): Promise<Record<string, Value>> {
     const pairs = (await this.#run("local", "HGETALL", key)) as Value[];
     // Field names are user input, so `__proto__` must be an ordinary field.
@@ -471,19 +581,23 @@ export class Presence<Value extends string | Buffer = string> {
     return fields;
   }
 
+  hdel(key: Data, ...fields: Variadic<Data>): Promise<number>;
   async hdel(key: Data, ...fields: Data[]): Promise<number> {
     // It waits for the increments of all fields: if it emptied the hash before them, the hash would lose its expiry.
     return (await this.#run("local", "HDEL", key, ...fields)) as number;
   }
 
+  hexists(key: Data, field: Data, options?: CallOptions): Promise<boolean>;
   async hexists(key: Data, field: Data): Promise<boolean> {
     return (await this.#runOnField("local", "HEXISTS", key, field)) === 1;
   }
 
+  hlen(key: Data, options?: CallOptions): Promise<number>;
   async hlen(key: Data): Promise<number> {
     return (await this.#run("local", "HLEN", key)) as number;
   }
 
+  hincrby(key: Data, field: Data, by: number, options?: CallOptions): Promise<number>;
   async hincrby(key: Data, field: Data, by: number): Promise<number> {
     return this.incrementField(key, field, by);
   }
@@ -518,6 +632,7 @@ export class Presence<Value extends string | Buffer = string> {
    * Like `hincrby`, and also sets the key to expire after `seconds`. Each call renews that, so for a rate
    * limiter use `incrbyExpireNx`.
    */
+  hincrbyex(key: Data, field: Data, by: number, seconds: number, options?: CallOptions): Promise<number>;
   async hincrbyex(key: Data, field: Data, by: number, seconds: number): Promise<number> {
     const args = ["HINCRBYEX", key, field, by, seconds];
     // An expiry that is not in the future deletes the other fields too.
@@ -525,50 +640,58 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   /** Like [`incrbyBigInt`](Presence.incrbyBigInt), for a hash field. */
+  hincrbyBigInt(key: Data, field: Data, by: bigint, options?: CallOptions): Promise<bigint>;
   async hincrbyBigInt(key: Data, field: Data, by: bigint): Promise<bigint> {
     return this.#incrementBigInt(by, "HINCRBY", key, field);
   }
 
+  rpush(key: Data, ...values: Variadic<Data>): Promise<number>;
   async rpush(key: Data, ...values: Data[]): Promise<number> {
     return (await this.#run("local", "RPUSH", key, ...values)) as number;
   }
 
+  lpush(key: Data, ...values: Variadic<Data>): Promise<number>;
   async lpush(key: Data, ...values: Data[]): Promise<number> {
     return (await this.#run("local", "LPUSH", key, ...values)) as number;
   }
 
-  /** Removes and returns the last element. All pops are atomic: each element goes to one caller in the cluster. */
-  async rpop(key: Data): Promise<Value | null> {
-    return (await this.#run("atomic", "RPOP", key)) as Value | null;
+  /**
+   * Removes and returns the last element. All pops are atomic: each element goes to one caller in the cluster. A pop
+   * that has got an element resolves with it, even if its signal has aborted meanwhile.
+   */
+  rpop(key: Data, options?: CallOptions): Promise<Value | null> {
+    return this.#popNow("RPOP", key, options?.signal);
   }
 
-  async lpop(key: Data): Promise<Value | null> {
-    return (await this.#run("atomic", "LPOP", key)) as Value | null;
+  lpop(key: Data, options?: CallOptions): Promise<Value | null> {
+    return this.#popNow("LPOP", key, options?.signal);
   }
 
   /**
-   * Pops the last element, waiting up to `seconds` for one (0 waits indefinitely). Resolves with the key and the
-   * element, or `null` on timeout. While it waits, later calls on its keys proceed.
+   * Pops the last element, waiting up to `seconds` for one (0 waits indefinitely), or until the signal aborts. Resolves
+   * with the key and the element, or `null` on timeout. While it waits, later calls on its keys proceed.
    */
-  async brpop(keys: Data | Data[], seconds: number): Promise<[string, Value] | null> {
-    return this.#blockingPop("BRPOP", [keys].flat(), seconds);
+  brpop(keys: Data | Data[], seconds: number, options?: CallOptions): Promise<[string, Value] | null> {
+    return this.#blockingPop("BRPOP", [keys].flat(), seconds, options?.signal);
   }
 
-  async blpop(keys: Data | Data[], seconds: number): Promise<[string, Value] | null> {
-    return this.#blockingPop("BLPOP", [keys].flat(), seconds);
+  blpop(keys: Data | Data[], seconds: number, options?: CallOptions): Promise<[string, Value] | null> {
+    return this.#blockingPop("BLPOP", [keys].flat(), seconds, options?.signal);
   }
 
+  llen(key: Data, options?: CallOptions): Promise<number>;
   async llen(key: Data): Promise<number> {
     return (await this.#run("local", "LLEN", key)) as number;
   }
 
+  lrange(key: Data, start: number, stop: number, options?: CallOptions): Promise<Value[]>;
   async lrange(key: Data, start: number, stop: number): Promise<Value[]> {
     return (await this.#run("local", "LRANGE", key, start, stop)) as Value[];
   }
 
   /** Publishes a message. Resolves with the number of subscribers that it was sent to, or on Redis of their processes. */
-  publish(topic: Data, message: Data): Promise<number> {
-    return this.tolerateOutage(this.send(topic, message));
+  publish(topic: Data, message: Data, options?: CallOptions): Promise<number> {
+    return this.tolerateOutage(untilAborted(options?.signal, this.send(topic, message)));
   }
 
   /** @internal */
@@ -596,23 +719,33 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   /** Lists the topics that have a subscriber anywhere in the cluster. */
-  async channels(pattern?: string): Promise<string[]> {
+  channels(pattern?: string, options?: CallOptions): Promise<string[]>;
+  channels(options: CallOptions): Promise<string[]>;
+  async channels(pattern?: string | CallOptions): Promise<string[]> {
     return (
-      (await this.#execute(this.#handle, ["CHANNELS", ...(pattern === undefined ? [] : [pattern])])) as Value[]
+      (await this.#execute(this.#handle, [
+        "CHANNELS",
+        ...(pattern === undefined ? [] : [pattern as string]),
+      ])) as Value[]
     ).map(String);
   }
 
   /** Subscribes to a topic. Resolves once every live node knows about the subscription. */
-  async subscribe(topic: Data, listener: (message: Value) => void, callbacks: Others = {}): Promise<Ending> {
-    return whenActive(this.startSubscription(topic, listener, callbacks));
+  subscribe(topic: Data, listener: (message: Value) => void, options: Others = {}): Promise<Handle> {
+    return openStream(this.#dispatcher, options, ({ end }) => this.startSubscription(topic, listener, options, end));
   }
 
   /** @internal Like `subscribe`, but the subscription can be ended before the other nodes know about it. */
-  startSubscription(topic: Data, listener: (message: Value) => void, callbacks: Others): StartedStream {
+  startSubscription(
+    topic: Data,
+    listener: (message: Value) => void,
+    callbacks: Others,
+    end?: EndCallback,
+  ): StartedStream {
     return startStream(
       this.#dispatcher,
       (stream) => native.subscribe(this.#handle, topic, false, stream, callbacks.isInternal, callbacks.prefersText),
-      callbacks,
+      end ? { end } : callbacks,
       (item) => {
         if (typeof item === "number") reportGap(callbacks, "subscription", topic, item < 0 ? undefined : item);
         else listener(item as Value);
@@ -622,16 +755,12 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   /** Subscribes to all topics that match a pattern such as `room:*`. */
-  async psubscribe(
-    pattern: Data,
-    listener: (message: Value, topic: string) => void,
-    callbacks: Others = {},
-  ): Promise<Ending> {
+  psubscribe(pattern: Data, listener: (message: Value, topic: string) => void, options: Others = {}): Promise<Handle> {
     return this.#openStream(
-      (stream) => native.subscribe(this.#handle, pattern, true, stream, callbacks.isInternal),
-      callbacks,
+      (stream) => native.subscribe(this.#handle, pattern, true, stream, options.isInternal),
+      options,
       (item) => {
-        if (typeof item === "number") reportGap(callbacks, "subscription", pattern, item < 0 ? undefined : item);
+        if (typeof item === "number") reportGap(options, "subscription", pattern, item < 0 ? undefined : item);
         else listener(...(item as [Value, string]));
       },
     );
@@ -640,109 +769,132 @@ export class Presence<Value extends string | Buffer = string> {
   /** Calls `listener` for each change to a key or, with `{ prefix: true }`, to any key with that prefix. */
   async watch(
     key: Data,
-    listener: (change: Change) => void,
-    callbacks: Others & { prefix?: boolean } = {},
-  ): Promise<Ending> {
+    listener: (change: Change<Value>) => void,
+    options: Others & { prefix?: boolean } = {},
+  ): Promise<Handle> {
     this.#dispatcher.requireCluster("presence.watch");
-    const isPrefix = callbacks.prefix ?? false;
+    const isPrefix = options.prefix ?? false;
     const receive = (item: NativeValue): void => {
-      const change = JSON.parse(item as string) as Change | { missed: number | null };
-      if ("missed" in change) reportGap(callbacks, "watch", key, change.missed ?? undefined);
-      else listener(change);
+      const change = JSON.parse(item as string) as Change<unknown> | { missed: number | null };
+      if ("missed" in change) reportGap(options, "watch", key, change.missed ?? undefined);
+      else listener(this.#decodeChange(change));
     };
     // The watch of a prefix starts at once, so that it misses no later call without making the other keys wait.
-    return this.inOrder(isPrefix ? [] : [key], "local", [key] as [Data], (handle, [key]) =>
-      this.#openStream((stream) => native.watch(handle, key, isPrefix, stream), callbacks, receive),
+    const opening = this.inOrder(isPrefix ? [] : [key], "local", [key] as [Data], (handle, [key]) =>
+      this.#openStream((stream) => native.watch(handle, key, isPrefix, stream), options, receive),
     );
+    return untilAborted(options.signal, Promise.resolve(opening));
   }
 
-  /** Tracks `key` as present in a topic until `end` is called on the result or on its session, or the node stops. */
-  async track(topic: Data, key: Data, meta: Data = ""): Promise<Tracked> {
+  /** Tracks `key` as present in a topic until the result or its session ends, or the node stops. */
+  track(topic: Data, key: Data, meta?: Data, options?: CallOptions): Promise<Tracked>;
+  track(topic: Data, key: Data, options: CallOptions): Promise<Tracked>;
+  async track(topic: Data, key: Data, meta: Data | CallOptions = "", options?: CallOptions): Promise<Tracked> {
     const handle = this.#handle;
-    const start = (call: number) => native.track(handle, topic, key, meta, call);
-    return (await track(this.#dispatcher, handle, this.#scope, start, (next: Data) => next)) as Tracked;
+    const start = (call: number) => native.track(handle, topic, key, meta as Data, call);
+    return (await this.#dispatcher.signals.run(options?.signal, (scope) =>
+      track(this.#dispatcher, handle, eitherScope(this.#scope, scope), start, (next: Data) => next),
+    )) as Tracked;
   }
 
   /** Lists the sessions that are present in a topic. */
-  async presences(topic: Data): Promise<Sessions> {
-    return this.#query((call) => native.presences(this.#handle, topic, call));
+  presences(topic: Data, options?: CallOptions): Promise<Sessions<Value>>;
+  async presences(topic: Data): Promise<Sessions<Value>> {
+    return this.#decodePlayers(await this.#query((call) => native.presences(this.#handle, topic, call)));
   }
 
   /** Counts the players and the sessions in a topic. */
+  presenceCount(topic: Data, options?: CallOptions): Promise<PresenceCount>;
   async presenceCount(topic: Data): Promise<PresenceCount> {
     return this.#query((call) => native.presenceCount(this.#handle, topic, call));
   }
 
   /** Lists one player's sessions in a topic. */
-  async presencesOf(topic: Data, key: Data): Promise<Session[]> {
-    return this.#query((call) => native.presencesOf(this.#handle, topic, key, call));
+  presencesOf(topic: Data, key: Data, options?: CallOptions): Promise<Session<Value>[]>;
+  async presencesOf(topic: Data, key: Data): Promise<Session<Value>[]> {
+    return this.#decodeSessions(await this.#query((call) => native.presencesOf(this.#handle, topic, key, call)));
   }
 
   /** Returns up to `size` players of a topic, from 1 to 10,000 and by default 100. `after` is the previous page's `next`. */
   async presencePage(
     topic: Data,
-    options: { after?: Data | null | undefined; size?: number } = {},
-  ): Promise<PresencePage> {
-    const { after, size = 100, ...unknown } = options;
-    if (typeof options !== "object" || Object.keys(unknown).length > 0)
-      throw createError("BADOPTION", "the options of presencePage are { after, size }");
-    // The native module would round a fraction and wrap a large number, but refuses zero.
-    const checkedSize = size === size >>> 0 ? size : 0;
-    const { players, next } = await this.#query<Omit<PresencePage, "next"> & { next: string | number[] | null }>(
-      (call) => native.presencePage(this.#handle, topic, after ?? undefined, checkedSize, call),
+    options: { after?: Data | null | undefined; size?: number } & CallOptions = {},
+  ): Promise<PresencePage<Value>> {
+    const reading = this.#query<Pick<PresencePage<Value>, "players"> & { next: NativeBytes | null }>((call) =>
+      native.presencePage(this.#handle, topic, options.after ?? undefined, options.size ?? 100, call),
     );
+    const { players, next } = await untilAborted(options.signal, reading);
+    for (const { sessions } of players) this.#decodeSessions(sessions);
     return { players, next: Array.isArray(next) ? Buffer.from(next) : next };
   }
 
   /** Lists the topics in which a player has a session, in byte order. */
+  topicsOf(key: Data, options?: CallOptions): Promise<string[]>;
   async topicsOf(key: Data): Promise<string[]> {
     this.#dispatcher.requireCluster("presence.topicsOf");
     return this.#query((call) => native.topicsOf(this.#handle, key, call));
   }
 
   /** Counts each occupied topic that begins with `prefix`, in byte order. */
-  async presenceCounts(prefix: Data = ""): Promise<PresenceCount[]> {
-    return this.#query((call) => native.presenceCounts(this.#handle, prefix, call));
+  presenceCounts(prefix?: Data, options?: CallOptions): Promise<PresenceCount[]>;
+  presenceCounts(options: CallOptions): Promise<PresenceCount[]>;
+  async presenceCounts(prefix: Data | CallOptions = ""): Promise<PresenceCount[]> {
+    return this.#query((call) => native.presenceCounts(this.#handle, prefix as Data, call));
   }
 
   /** Calls `listener` with the joins and leaves in a topic, starting with the sessions that are already present. */
-  async watchPresences(
+  watchPresences(
     topic: Data,
-    listener: (diff: PresenceDiff) => void,
-    callbacks: Pick<Others, "end"> = {},
-  ): Promise<Ending> {
-    checkListener(listener);
-    checkOptions("watchPresences", callbacks, { end: "function" });
+    listener: (diff: PresenceDiff<Value>) => void,
+    options: Pick<Others, "end" | "signal"> = {},
+  ): Promise<Handle> {
     const source = {
       // Topics that are not text are rare, so their watches are not shared.
       shared: typeof topic === "string" ? { kind: "diffs", topic } : undefined,
       open: (stream: number, id: number) => native.watchPresences(this.#handle, topic, stream, id),
     };
-    const item = (json: string): void => listener(JSON.parse(json) as PresenceDiff);
-    return whenActive(startWatch(this.#dispatcher, source, { item, end: (error) => callbacks.end?.(error) }));
+    const item = (json: string): void => {
+      const diff = JSON.parse(json) as PresenceDiff<Value>;
+      this.#decodePlayers(diff.joins);
+      this.#decodePlayers(diff.leaves);
+      listener(diff);
+    };
+    return openStream(this.#dispatcher, options, ({ end }) => startWatch(this.#dispatcher, source, { item, end }));
   }
 
   /** Calls `listener` with the counts of the topics that begin with `prefix`, starting with all that are occupied. */
-  async watchPresenceCounts(
+  watchPresenceCounts(
     prefix: Data,
     listener: (update: CountUpdate) => void,
-    options: Pick<Others, "end"> & { signal?: AbortSignal } = {},
-  ): Promise<Ending> {
-    checkListener(listener);
-    checkOptions("watchPresenceCounts", options, { signal: "object", end: "function" });
+    options: Pick<Others, "end" | "signal"> = {},
+  ): Promise<Handle> {
     const start = (stream: number): void => native.watchPresenceCounts(this.#handle, prefix, stream);
-    const receive = (item: NativeValue): void => listener(JSON.parse(item as string) as CountUpdate);
-    return withSignal(options.signal, (scope) =>
-      whenActive(startStream(this.#dispatcher, start, options, receive), scope),
-    );
+    return this.#openStream(start, options, (item) => listener(JSON.parse(item as string) as CountUpdate));
   }
 
   async #query<Result>(start: (call: number) => string | undefined): Promise<Result> {
     return JSON.parse((await this.#dispatcher.call(start)) as string) as Result;
   }
 
-  #openStream(start: (stream: number) => void, callbacks: Others, item: (item: NativeValue) => void): Promise<Ending> {
-    return openStream(this.#dispatcher, start, callbacks, item);
+  #openStream(start: (stream: number) => void, options: Others, item: (item: NativeValue) => void): Promise<Handle> {
+    return openStream(this.#dispatcher, options, (ends) => startStream(this.#dispatcher, start, ends, item));
+  }
+
+  /** This and the next two convert the bytes of a native JSON result, in place. */
+  #decodeChange(change: Change<unknown>): Change<Value> {
+    for (const name of ["field", "old", "new"] as const)
+      if (change[name] !== null) change[name] = fromNativeBytes(change[name] as NativeBytes, this.#isRaw);
+    return change as Change<Value>;
+  }
+
+  #decodePlayers(players: Sessions<unknown>): Sessions<Value> {
+    for (const sessions of Object.values(players)) this.#decodeSessions(sessions);
+    return players as Sessions<Value>;
+  }
+
+  #decodeSessions(sessions: Session<unknown>[]): Session<Value>[] {
+    for (const session of sessions) session.meta = fromNativeBytes(session.meta as NativeBytes, this.#isRaw);
+    return sessions as Session<Value>[];
   }
 
   /** If calls are waiting, the last of them ends the native handle. */
@@ -750,11 +902,6 @@ export class Presence<Value extends string | Buffer = string> {
     if (this.#waitingCalls === 0) native.endHandle(this.#handle);
     this.#handle = ENDED_HANDLE;
   }
-}
-
-function checkListener(listener: unknown): void {
-  if (typeof listener !== "function")
-    throw createError("BADOPTION", "the second argument must be a function, which is called with each change");
 }
 
 /** Resolves when a blocking pop has its result, or when this node's replica has no element left that it could get. */

@@ -1,4 +1,6 @@
 // Rosters: who is online, or in a room, across all servers.
+import { checkCalls } from "../arguments/check.js";
+import { FOLLOWER_ADD, FOLLOWER_REMOVE, ROSTER } from "../arguments/signatures.js";
 import type { Dispatcher } from "../native/dispatcher.js";
 import { type HeadcountError, createError } from "../errors.js";
 import {
@@ -8,13 +10,13 @@ import {
   joinFollowerGroup,
 } from "../native/follower-groups.js";
 import { type NativeValue, type RosterName, native } from "../native/index.js";
-import { checkFunction, checkInteger, checkOptions, checkString } from "../native/json-arguments.js";
+import { fromJson } from "../native/json-arguments.js";
 import { LazyPromise } from "../native/lazy-promise.js";
 import { type ValueOptions, encode, warnOfUndecodable } from "./json-values.js";
-import type { Ending } from "./presence.js";
-import { type Scope, withSignal } from "../native/scope.js";
+import type { CallOptions, Handle } from "../handles.js";
+import { untilAborted } from "../native/scope.js";
 import { startWatch } from "../native/shared-watches.js";
-import { whenActive } from "../native/streams.js";
+import { openStream } from "../native/streams.js";
 import { type RosterOfflineEvent, type RosterOfflineOptions, handleOfflineEvents } from "./offline-events.js";
 import { type RosterGuard, track } from "./tracked.js";
 
@@ -92,23 +94,12 @@ export interface RosterWatchOptions {
 }
 
 /** A watch of some players, which can be added and removed. */
-export interface RosterFollower extends Ending {
+export interface RosterFollower extends Handle {
   /** Follows one more player. If they are there, an update has them in `arrived`. */
   add(key: string): void;
   /** Stops following a player. If they are listed, an update has them in `gone`. */
   remove(key: string): void;
 }
-
-const MAX_RECONNECT_WINDOW_MS = 600_000;
-
-const OPTION_TYPES = {
-  parse: "function",
-  reconnectWindow: "number",
-  reportOffline: "boolean",
-  exclusive: "boolean",
-} as const;
-
-const checkKey = (key: unknown): string => checkString("a player's key", key);
 
 /**
  * The players in a topic, each with metadata that is stored as JSON. Reads are local. It is cheap to create.
@@ -121,7 +112,7 @@ const checkKey = (key: unknown): string => checkString("a player's key", key);
  * ```
  *
  * When a `signal` aborts, its handles end, and its pending calls reject with the signal's reason and leave nothing
- * behind. After that, `update` and `add` fail with `CLOSED`.
+ * behind, except for a write that has begun. After that, `update` and `add` fail with `CLOSED`.
  */
 export class Roster<Meta = unknown> {
   readonly name: string;
@@ -129,28 +120,23 @@ export class Roster<Meta = unknown> {
   readonly #dispatcher: Dispatcher;
   readonly #parse: ValueOptions<Meta>["parse"];
 
+  static {
+    checkCalls(this.prototype, ROSTER);
+  }
+
   /** @internal */
   constructor(
     roster: Pick<RosterName, "node" | "handle" | "name">,
     dispatcher: Dispatcher,
     options: RosterOptions<Meta>,
   ) {
-    checkOptions("roster", options, OPTION_TYPES);
-    this.name = checkString("a roster's name", roster.name);
-    // A shorter window was probably meant as seconds.
-    const minMs = options.reconnectWindow ? 1000 : 0;
-    const reconnectWindowMs = checkInteger(
-      "reconnectWindow, in milliseconds,",
-      options.reconnectWindow ?? 0,
-      minMs,
-      MAX_RECONNECT_WINDOW_MS,
-    );
+    this.name = roster.name;
     // A spread with further properties takes a slow path in V8.
     this.#roster = {
       node: roster.node,
       handle: roster.handle,
       name: roster.name,
-      reconnectWindowMs,
+      reconnectWindowMs: options.reconnectWindow ?? 0,
       reportsOffline: options.reportOffline ?? false,
       isExclusive: options.exclusive ?? false,
     };
@@ -163,8 +149,8 @@ export class Roster<Meta = unknown> {
     const { node, handle, reconnectWindowMs, reportsOffline, isExclusive } = this.#roster;
     const start = (call: number) =>
       reconnectWindowMs > 0 || reportsOffline || isExclusive
-        ? native.tryTrack(this.#roster, checkKey(key), encode(meta), undefined, call)
-        : native.trackInRoster(node, handle, this.name, checkKey(key), encode(meta), call);
+        ? native.tryTrack(this.#roster, key, encode(meta), undefined, call)
+        : native.trackInRoster(node, handle, this.name, key, encode(meta), call);
     return (await this.#track(key, options, start)) as RosterGuard<Meta>;
   }
 
@@ -182,8 +168,7 @@ export class Roster<Meta = unknown> {
     limit: number,
     options: RosterTrackOptions = {},
   ): Promise<RosterSeat<Meta> | null> {
-    checkInteger("the limit", limit, 0);
-    const start = (call: number) => native.tryTrack(this.#roster, checkKey(key), encode(meta), limit, call);
+    const start = (call: number) => native.tryTrack(this.#roster, key, encode(meta), limit, call);
     const session = await this.#track(key, options, start);
     if (!session) return null;
     const endSession = session.end.bind(session);
@@ -208,13 +193,12 @@ export class Roster<Meta = unknown> {
     options: RosterTrackOptions,
     start: (call: number) => NativeValue,
   ): Promise<RosterGuard<Meta> | null> {
-    checkOptions("track", options, { signal: "object" });
     let hasResolved = false;
     const lingering = {
       mayLinger: () => hasResolved,
       endDropped: (reference: string) => native.endDropped(this.#roster, key, reference),
     };
-    const session = await withSignal(options.signal, (scope) =>
+    const session = await this.#dispatcher.signals.run(options.signal, (scope) =>
       track(this.#dispatcher, this.#roster.handle, scope, start, encode, lingering),
     );
     hasResolved = true;
@@ -225,8 +209,9 @@ export class Roster<Meta = unknown> {
    * Ends all sessions of a player on all servers, also those that are away, and resolves with how many this node listed.
    * Their `ended` resolves with `"requested"`, on a paused server when it resumes. A later login is spared.
    */
+  kick(key: string, options?: CallOptions): Promise<number>;
   async kick(key: string): Promise<number> {
-    return this.#query((call) => native.rosterKick(this.#roster, checkKey(key), call));
+    return this.#query((call) => native.rosterKick(this.#roster, key, call));
   }
 
   /**
@@ -241,18 +226,19 @@ export class Roster<Meta = unknown> {
   async onOffline(
     handler: (event: RosterOfflineEvent<Meta>) => unknown,
     options: RosterOfflineOptions,
-  ): Promise<Ending> {
-    checkFunction("the handler of onOffline", handler);
+  ): Promise<Handle> {
     const handle = (event: RosterOfflineEvent<unknown>) => handler({ ...event, meta: this.#decodeMeta(event.meta) });
     return handleOfflineEvents(this.#dispatcher, this.#roster, handle, options);
   }
 
   /** Resolves with a player's sessions, the connected ones first, or with none if the player is not there. */
+  get(key: string, options?: CallOptions): Promise<RosterSession<Meta>[]>;
   async get(key: string): Promise<RosterSession<Meta>[]> {
-    return this.#decodeSessions(await this.#query((call) => native.rosterGet(this.#roster, checkKey(key), call)));
+    return this.#decodeSessions(await this.#query((call) => native.rosterGet(this.#roster, key, call)));
   }
 
   /** Resolves with all players. For a large roster, prefer `page`. */
+  list(options?: CallOptions): Promise<RosterList<Meta>>;
   async list(): Promise<RosterList<Meta>> {
     return this.#decodeList(await this.#query((call) => native.rosterList(this.#roster, call)));
   }
@@ -261,16 +247,18 @@ export class Roster<Meta = unknown> {
    * Resolves with the next `size` players in the byte order of their keys: 1 to 10,000, and by default 100. Within the
    * returned object, JavaScript lists integer keys first.
    */
-  async page(options: { after?: string | null | undefined; size?: number } = {}): Promise<RosterPage<Meta>> {
-    checkOptions("page", options, { after: "string", size: "number" });
-    const size = checkInteger("the size of a page", options.size ?? 100, 1, 10_000);
-    const [players, next] = await this.#query<[PlayerEntries, string | null]>((call) =>
-      native.rosterPage(this.#roster, options.after ?? undefined, size, call),
+  async page(
+    options: { after?: string | null | undefined; size?: number } & CallOptions = {},
+  ): Promise<RosterPage<Meta>> {
+    const reading = this.#query<[PlayerEntries, string | null]>((call) =>
+      native.rosterPage(this.#roster, options.after ?? undefined, options.size ?? 100, call),
     );
+    const [players, next] = await untilAborted(options.signal, reading);
     return { players: this.#decodeList(players), next };
   }
 
   /** Resolves with the number of players. */
+  count(options?: CallOptions): Promise<number>;
   async count(): Promise<number> {
     return this.#query((call) => native.rosterCount(this.#roster, call));
   }
@@ -281,16 +269,13 @@ export class Roster<Meta = unknown> {
    * A process's watches of one roster share their work, and each listener gets its own copy of an update. For a large
    * lobby, prefer one watch that sends each update to all sockets, or give each player a follower.
    */
-  async watch(listener: (update: RosterUpdate<Meta>) => void, options: RosterWatchOptions = {}): Promise<Ending> {
-    checkWatch("watch", listener, options);
+  async watch(listener: (update: RosterUpdate<Meta>) => void, options: RosterWatchOptions = {}): Promise<Handle> {
     const source = {
       shared: { kind: "roster", topic: this.name },
       open: (stream: number, id: number) => native.watchRoster(this.#roster, stream, id),
     };
-    const item = (json: string): void => listener(this.#decodeUpdate(JSON.parse(json) as NativeUpdate));
-    return withSignal(options.signal, (scope) =>
-      whenActive(startWatch(this.#dispatcher, source, { item, end: options.end }), scope),
-    );
+    const item = (json: string): void => listener(this.#decodeUpdate(fromJson(json) as NativeUpdate));
+    return openStream(this.#dispatcher, options, ({ end }) => startWatch(this.#dispatcher, source, { item, end }));
   }
 
   /**
@@ -303,19 +288,20 @@ export class Roster<Meta = unknown> {
     listener: (update: RosterUpdate<Meta>) => void,
     options: RosterWatchOptions = {},
   ): Promise<RosterFollower> {
-    checkWatch("follow", listener, options);
-    if (typeof keys !== "object" || !(Symbol.iterator in Object(keys)))
-      throw createError("BADOPTION", "the first argument of follow must be an array or a set of keys");
     const item = (update: NativeUpdate): void => listener(this.#decodeUpdate(update));
-    const callbacks = { item, end: options.end?.bind(options) };
-    return withSignal(options.signal, (scope) => {
-      const follower = joinFollowerGroup(this.#dispatcher, this.#roster, Array.from(keys, checkKey), callbacks);
-      return whenFollowing(follower, scope);
+    let follower: StartedFollower;
+    const handle = await openStream(this.#dispatcher, options, ({ end }) => {
+      follower = joinFollowerGroup(this.#dispatcher, this.#roster, Array.from(keys), { item, end });
+      return follower;
     });
+    const add = FOLLOWER_ADD.wrap((key: string): void => {
+      if (!follower.add(key)) throw createError("CLOSED", "this follower has ended; follow the players again");
+    });
+    return Object.assign(handle, { add, remove: FOLLOWER_REMOVE.wrap((key: string) => follower.remove(key)) });
   }
 
   async #query<Result>(start: (call: number) => string | undefined): Promise<Result> {
-    return JSON.parse((await this.#dispatcher.call(start)) as string) as Result;
+    return fromJson((await this.#dispatcher.call(start)) as string) as Result;
   }
 
   #decodeUpdate({ snapshot, players, arrived, gone, count }: NativeUpdate): RosterUpdate<Meta> {
@@ -347,21 +333,4 @@ export class Roster<Meta = unknown> {
       return null;
     }
   }
-}
-
-function checkWatch(method: string, listener: unknown, options: RosterWatchOptions): void {
-  checkFunction(`the listener of ${method}`, listener);
-  checkOptions(method, options, { signal: "object", end: "function" });
-}
-
-async function whenFollowing(follower: StartedFollower, scope: Scope | undefined): Promise<RosterFollower> {
-  const following = await whenActive(follower, scope);
-  return {
-    add(key) {
-      if (!follower.add(checkKey(key)))
-        throw createError("CLOSED", "this follower has ended; follow the players again");
-    },
-    remove: (key) => follower.remove(checkKey(key)),
-    end: () => following.end(),
-  };
 }

@@ -1,17 +1,21 @@
 // The handle of a tracked session.
+import { GUARD_UPDATE, TRACKED_UPDATE } from "../arguments/signatures.js";
 import { type Dispatcher, nextCallId } from "../native/dispatcher.js";
 import { type HeadcountError, createError } from "../errors.js";
 import { type Data, type NativeValue, native } from "../native/index.js";
-import type { Ending } from "./presence.js";
-import type { Scope } from "../native/scope.js";
+import type { CallOptions, Handle } from "../handles.js";
+import { type Scope, untilAborted } from "../native/scope.js";
 
 /** A session that is present in a topic until `end` is called. */
-export interface Tracked<Meta = Data> extends Ending {
+export interface Tracked<Meta = Data> extends Handle {
   /** Replaces the session's metadata, and keeps its reference. Updates take effect in the order of the calls. */
-  update(meta: Meta): Promise<void>;
+  update(meta: Meta, options?: CallOptions): Promise<void>;
 }
 
-/** A session in a roster, which is connected until `end` is called, its `signal` aborts, or something else ends it. */
+/**
+ * A session in a roster, which is connected until `end` is called, its `signal` aborts, or something else ends it.
+ * Disposing of it acts like an abort, so the session is then away for the roster's `reconnectWindow`.
+ */
 export interface RosterGuard<Meta> extends Tracked<Meta> {
   /**
    * Resolves when a `kick` or a later exclusive login has ended the session, when its seat was given away while this node
@@ -31,17 +35,28 @@ export interface Lingering {
   endDropped(reference: string): void;
 }
 
-/** Its methods are its own properties, so they work without `this`. */
+/** `end` and `update` are its own properties, so they work without `this`. */
 class Session<Meta> implements RosterGuard<Meta> {
   end: () => void;
-  update: (meta: Meta) => Promise<void>;
+  update: Tracked<Meta>["update"];
+  readonly #drop: () => void;
   readonly #awaitEnded: () => Promise<EndReason>;
   #ended: Promise<EndReason> | undefined;
 
-  constructor(end: () => void, update: (meta: Meta) => Promise<void>, awaitEnded: () => Promise<EndReason>) {
+  constructor(
+    end: () => void,
+    drop: () => void,
+    update: Tracked<Meta>["update"],
+    awaitEnded: () => Promise<EndReason>,
+  ) {
+    this.#drop = drop;
     this.end = end;
     this.update = update;
     this.#awaitEnded = awaitEnded;
+  }
+
+  [Symbol.dispose](): void {
+    this.#drop();
   }
 
   /** Only a session whose end is awaited needs a task for that. */
@@ -82,7 +97,9 @@ export async function track<Meta>(
     if (dropped !== null && !dispatcher.isClosed) lingering?.endDropped(dropped);
     release(false);
   };
-  const abort = (): void => release(lingering?.mayLinger() ?? false);
+  const abort = (): void => {
+    if (!isEnded) release(lingering?.mayLinger() ?? false);
+  };
 
   const waitFor = async (call: number): Promise<NativeValue> => {
     (calls ??= new Set()).add(call);
@@ -94,7 +111,9 @@ export async function track<Meta>(
     }
   };
 
-  const update = (meta: Meta): Promise<void> => dispatcher.tolerateOutage(write(meta));
+  const update = (lingering ? GUARD_UPDATE : TRACKED_UPDATE).wrap((meta: Meta, options?: CallOptions) =>
+    dispatcher.tolerateOutage(untilAborted(options?.signal, write(meta))),
+  );
   const write = async (meta: Meta): Promise<void> => {
     dispatcher.throwIfClosed();
     if (isEnded) throw createError("CLOSED", "this session has ended; track the player again");
@@ -110,13 +129,15 @@ export async function track<Meta>(
     } catch {
       reason = "nodeStopped";
     }
+    // A signal that outlives the session must not keep it.
+    if (scope && !isEnded && reason !== "nodeStopped") release(false);
     return typeof reason === "string" ? (reason as EndReason) : new Promise(() => undefined);
   };
 
   scope?.add(abort);
   try {
     if ((start(session) ?? (await dispatcher.waitFor(session))) !== false)
-      return lingering ? new Session(end, update, awaitEnded) : { end, update };
+      return lingering ? new Session(end, abort, update, awaitEnded) : { end, update, [Symbol.dispose]: end };
   } catch (error) {
     end();
     // Unlike other unconfirmed writes, the session has been removed again.

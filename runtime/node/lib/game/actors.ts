@@ -1,15 +1,19 @@
 // Client for actors hosted by Rust nodes: messages and seats. All values are JSON.
+import { checkCalls } from "../arguments/check.js";
+import { ACTORS, ACTOR_REF, POOL, SEAT } from "../arguments/signatures.js";
 import { type Dispatcher, invokeCallback, nextCallId } from "../native/dispatcher.js";
 import { type HeadcountError, createError } from "../errors.js";
 import { MatchPool, Matchmaking } from "./matchmaking.js";
 import { type ActorKind, type NativeValue, native } from "../native/index.js";
-import { toJsonOrWarn } from "../native/json-arguments.js";
-import type { Ending, Presence } from "../data/presence.js";
+import { fromJson, toRustJson } from "../native/json-arguments.js";
+import type { Presence } from "../data/presence.js";
+import { type CallOptions, type Handle, toHandle } from "../handles.js";
+import type { Scope } from "../native/scope.js";
 import { callAsStream } from "../native/streams.js";
 import { setImmediate } from "../timers.js";
 
 /** Callbacks of a player or follower. None is called before the promise from `join` or `follow` has resolved. */
-export interface Follower {
+export interface Follower extends CallOptions {
   event?: (event: unknown) => void;
   /** Called when events may have been missed, or the actor was restored from its last snapshot. */
   gap?: () => void;
@@ -27,12 +31,24 @@ export interface Listed {
   free: number;
 }
 
+/** @internal The events of an actor. `mute` ends only the callbacks. */
+interface ActorStream {
+  id: string;
+  stream: number;
+  mute: () => void;
+  close: () => void;
+}
+
 /** A handle to the actors of one kind, on all nodes. */
 export class Actors {
   /** @internal */
   readonly kind: ActorKind;
   readonly #dispatcher: Dispatcher;
   readonly #presence: Presence;
+
+  static {
+    checkCalls(this.prototype, ACTORS);
+  }
 
   /** @internal */
   constructor(kind: ActorKind, dispatcher: Dispatcher, presence: Presence) {
@@ -47,8 +63,8 @@ export class Actors {
   }
 
   /** Starts an actor on one of the hosts, unless one with this id already exists. */
-  async create(id: string): Promise<ActorRef> {
-    return this.get(await this.call((stream) => native.createActor(this.kind, id, stream)));
+  async create(id: string, options?: CallOptions): Promise<ActorRef> {
+    return this.get(await this.call((stream) => native.createActor(this.kind, id, stream), options?.signal));
   }
 
   /** Returns a reference to the actor with this id. Its existence is not checked until it is called. */
@@ -77,8 +93,8 @@ export class Actors {
   }
 
   /** @internal */
-  call(start: (stream: number) => void): Promise<string> {
-    return callAsStream(this.#dispatcher, start);
+  call(start: (stream: number) => void, signal: AbortSignal | undefined): Promise<string> {
+    return callAsStream(this.#dispatcher, start, signal);
   }
 
   /** @internal */
@@ -94,22 +110,33 @@ export class Actors {
   }
 
   /** @internal */
-  async openStream(start: (stream: number) => void, follower: Follower) {
-    if (typeof follower !== "object")
-      throw createError("BADOPTION", "the last argument must be an object, such as { event: (event) => ... }");
+  openStream(start: (stream: number) => void, follower: Follower): Promise<ActorStream> {
+    return this.#dispatcher.signals.run(follower.signal, (scope) => this.#openStream(start, follower, scope));
+  }
+
+  async #openStream(start: (stream: number) => void, follower: Follower, scope?: Scope): Promise<ActorStream> {
     const stream = nextCallId();
-    const mute = () => void (follower = {});
+    const mute = () => {
+      follower = {};
+      scope?.delete(close);
+    };
     const free = () => {
+      scope?.delete(close);
       this.#dispatcher.remove(stream);
+      this.#dispatcher.resolve(stream);
       native.leaveSeat(stream, false);
       native.endStream(stream);
+    };
+    const close = () => {
+      mute();
+      free();
     };
     // Defer callbacks: the first event arrives with the reply, before the caller has stored its seat in a variable.
     const defer = (call: () => void) => void setImmediate(invokeCallback, call);
     let endError: HeadcountError | undefined;
     const item = (item: NativeValue) => {
       if (Array.isArray(item)) endError = createError(item[0] as string, item[1] as string);
-      else defer(() => (typeof item === "string" ? follower.event?.(JSON.parse(item)) : follower.gap?.()));
+      else defer(() => (typeof item === "string" ? follower.event?.(fromJson(item)) : follower.gap?.()));
     };
     const end = () => {
       free();
@@ -119,10 +146,10 @@ export class Actors {
     this.#dispatcher.listen(stream, { item, end });
     try {
       start(stream);
-      return { id: (await this.#dispatcher.waitFor(stream)) as string, stream, mute, free };
+      scope?.add(close);
+      return { id: (await this.#dispatcher.waitFor(stream)) as string, stream, mute, close };
     } catch (error) {
-      mute();
-      free();
+      close();
       throw error;
     }
   }
@@ -133,18 +160,24 @@ export class ActorRef {
   readonly id: string;
   readonly #actors: Actors;
 
+  static {
+    checkCalls(this.prototype, ACTOR_REF);
+  }
+
   /** @internal */
   constructor(actors: Actors, id: string) {
     this.#actors = actors;
     this.id = id;
   }
 
-  /** Sends the named message and waits for the reply. If it rejects with `UNKNOWN`, the handler may have run. */
-  async ask(name: string, message: unknown = null): Promise<unknown> {
-    const json = toJsonOrWarn(message);
-    return JSON.parse(
-      await this.#actors.call((stream) => native.askActor(this.#actors.kind, this.id, name, json, stream)),
-    );
+  /**
+   * Sends the named message and waits for the reply. If it rejects with `UNKNOWN`, the handler may have run. Bytes in a
+   * message reach the actor as a `Vec<u8>`.
+   */
+  async ask(name: string, message: unknown = null, options?: CallOptions): Promise<unknown> {
+    const json = toRustJson(message);
+    const start = (stream: number): void => native.askActor(this.#actors.kind, this.id, name, json, stream);
+    return fromJson(await this.#actors.call(start, options?.signal));
   }
 
   /**
@@ -153,7 +186,7 @@ export class ActorRef {
    */
   tell(name: string, message: unknown = null): boolean {
     try {
-      native.tellActor(this.#actors.kind, this.id, name, toJsonOrWarn(message));
+      native.tellActor(this.#actors.kind, this.id, name, toRustJson(message));
       return true;
     } catch (error) {
       // A player's last input often arrives after the match has ended, and must not crash the process.
@@ -163,24 +196,23 @@ export class ActorRef {
   }
 
   /** Subscribes to the events that the actor emits from now on, without taking a seat. */
-  async follow(follower: Follower): Promise<Ending> {
-    const { mute, free } = await this.#actors.openStream(
+  async follow(follower: Follower): Promise<Handle> {
+    const { close } = await this.#actors.openStream(
       (stream) => native.followActor(this.#actors.kind, this.id, stream),
       follower,
     );
-    return {
-      end: () => {
-        mute();
-        free();
-      },
-    };
+    return toHandle(close);
   }
 }
 
-/** A player's seat in a match. It is occupied until `end` or `hold` is called. */
+/** A player's seat in a match. It is occupied until `end` or `hold` is called. An abort or a disposal acts like `end`. */
 export class Seat extends ActorRef {
   readonly player: string;
   readonly #leave: (holds: boolean) => void;
+
+  static {
+    checkCalls(this.prototype, SEAT);
+  }
 
   /** @internal */
   constructor(actors: Actors, id: string, player: string, leave: (holds: boolean) => void) {
@@ -198,11 +230,19 @@ export class Seat extends ActorRef {
   hold(): void {
     this.#leave(true);
   }
+
+  [Symbol.dispose](): void {
+    this.end();
+  }
 }
 
 /** A pool of hosted matches, which players can also join without a queue. */
 export class Pool extends MatchPool {
   readonly #actors: Actors;
+
+  static {
+    checkCalls(this.prototype, POOL);
+  }
 
   /** @internal */
   constructor(actors: Actors, name: string, seats: number) {

@@ -8,6 +8,7 @@ import { randomUUID } from "node:crypto";
 import { type HeadcountError, createError } from "../errors.js";
 import type { MatchStatus, Matchmaking } from "./matchmaking.js";
 import type { Ending, Presence } from "../data/presence.js";
+import { toJson } from "../native/json-arguments.js";
 import { clearTimeout, setTimeout } from "../timers.js";
 import { warnRarely } from "../warnings.js";
 
@@ -42,7 +43,7 @@ export class FollowedTickets {
   /** All writes begin at once, so that they are ordered with a later `cancel`. */
   async add(stored: StoredTicket): Promise<void> {
     const id = randomUUID();
-    const json = JSON.stringify(stored);
+    const json = toJson(stored);
     const writes = this.#keysOf(stored).flatMap((key) => [
       this.#presence.hset(key, id, json),
       this.#presence.expire(key, TTL_SECONDS),
@@ -105,7 +106,7 @@ export class FollowedTickets {
     const outcome = await this.#matchmaking.call<TicketState>("queue", [
       id,
       JSON.stringify(stored.pool),
-      JSON.stringify(stored.ticket),
+      toJson(stored.ticket),
     ]);
     if (isWaiting(outcome)) return;
     await this.#remove(id, stored);

@@ -1,11 +1,14 @@
 // Game servers: processes that offer capacity to the matchmaking queues, and get matches assigned.
+import { checkCalls } from "../arguments/check.js";
+import { ASSIGNMENT_ACCEPT, GAME_SERVER, SERVER_MATCH } from "../arguments/signatures.js";
 import { type HeadcountError, createError } from "../errors.js";
-import { checkInteger, toJson, toJsonObject } from "../native/json-arguments.js";
+import { toJson, toJsonObject } from "../native/json-arguments.js";
 import type { Matchmaking } from "./matchmaking.js";
 import { native } from "../native/index.js";
-import type { Ending } from "../data/presence.js";
+import type { CallOptions, Ending, Handle } from "../handles.js";
+import { type Scope, untilAborted } from "../native/scope.js";
 
-export interface ServerOptions {
+export interface ServerOptions extends CallOptions {
   /** Any text that tells players where to connect. It also identifies the server, so no two may have the same. */
   address: string;
   /** How many matches it runs at once. Default 1. */
@@ -44,23 +47,34 @@ export interface Assignment extends AssignmentData {
    * Sends the server's address to the players, and to each its value in `reservations`. They may connect before this
    * resolves. Rejects with `WITHDRAWN` after five seconds, or if a party has left.
    */
-  accept: (reservations?: Record<string, unknown>) => Promise<ServerMatch>;
+  accept: (reservations?: Record<string, unknown>, options?: CallOptions) => Promise<ServerMatch>;
 }
 
 /** The assignment is rejected if this returns or throws without having called `accept`. */
 export type AssignmentHandler = (assignment: Assignment) => unknown;
 
-/** A match on this server. It takes up room until `finish` or `end` is called. */
+/**
+ * A match on this server. It takes up room until `finish` or `end` is called. An abort or a disposal acts like `end`,
+ * except for the handle of a backfill, whose match continues.
+ */
 export class ServerMatch {
   readonly id: string;
   readonly #matchmaking: Matchmaking;
   readonly #server: number;
+  /** Whether dropping this handle ends the match. */
+  #ownsMatch: boolean;
+  #scope: Scope | undefined;
+
+  static {
+    checkCalls(this.prototype, SERVER_MATCH);
+  }
 
   /** @internal */
-  constructor(matchmaking: Matchmaking, server: number, id: string) {
+  constructor(matchmaking: Matchmaking, server: number, id: string, ownsMatch = true) {
     this.id = id;
     this.#matchmaking = matchmaking;
     this.#server = server;
+    this.#ownsMatch = ownsMatch;
   }
 
   /** Sets whether the queue fills the match's free seats. It is off at first, and a durable room keeps it when it moves. */
@@ -69,11 +83,13 @@ export class ServerMatch {
   }
 
   /** Frees the seat of a player who has left, was kicked or never came. Resolves with whether the player had one. */
+  removePlayer(player: string, options?: CallOptions): Promise<boolean>;
   removePlayer(player: string): Promise<boolean> {
     return this.#matchmaking.call("remove", [this.id, player]);
   }
 
   /** Ends the match, and stores its result for an hour as its players' status. Rejects if it has ended without this result. */
+  finish(result: unknown, options?: CallOptions): Promise<void>;
   async finish(result: unknown): Promise<void> {
     await this.#matchmaking.call("end", [this.id, toJson(result)]);
     this.release();
@@ -86,6 +102,19 @@ export class ServerMatch {
     this.release();
   }
 
+  [Symbol.dispose](): void {
+    this.#drop();
+  }
+
+  readonly #drop = (): void => {
+    if (this.#ownsMatch) this.end();
+  };
+
+  /** @internal */
+  dropAt(signal: AbortSignal | undefined): void {
+    if (this.#ownsMatch) (this.#scope = this.#matchmaking.scopeOf(signal))?.add(this.#drop);
+  }
+
   /** @internal The last value of `setBackfill` in any process, or null. */
   storedBackfill(): boolean | null {
     return native.storedBackfill(this.#server, this.id);
@@ -93,31 +122,49 @@ export class ServerMatch {
 
   /** @internal */
   release(): void {
+    this.#ownsMatch = false;
+    this.#scope?.delete(this.#drop);
     native.releaseMatch(this.#server, this.id);
   }
 }
 
-/** An offer of capacity, until `end` is called or the node stops. */
-export class GameServer implements Ending {
+/** An offer of capacity, until it is ended or the node stops. */
+export class GameServer implements Handle {
   readonly #matchmaking: Matchmaking;
   readonly #assignments: Ending & { stream: number };
 
+  static {
+    checkCalls(this.prototype, GAME_SERVER);
+  }
+
   /** @internal */
-  constructor(matchmaking: Matchmaking, options: ServerOptions, handler: AssignmentHandler) {
+  constructor(
+    matchmaking: Matchmaking,
+    { address, capacity, attributes, signal }: ServerOptions,
+    handler: AssignmentHandler,
+  ) {
     this.#matchmaking = matchmaking;
-    const start = (stream: number) => native.openServer(matchmaking.kind, toJson(options), stream);
-    this.#assignments = matchmaking.listen(start, (data) => void this.#handle(data as AssignmentData, handler));
+    const server = toJson({ address, capacity: capacity ?? undefined, attributes: attributes ?? undefined });
+    this.#assignments = matchmaking.listen(
+      (stream) => native.openServer(matchmaking.kind, server, stream),
+      (data) => void this.#handle(data as AssignmentData, handler),
+      signal,
+      (stream) => native.closeServer(stream),
+    );
   }
 
   /** Changes how many matches the server runs at once. Zero drains it: running matches continue. */
   setCapacity(matches: number): void {
-    native.setServerCapacity(this.#assignments.stream, checkInteger("a capacity", matches, 0));
+    native.setServerCapacity(this.#assignments.stream, matches);
   }
 
   /** Withdraws the offer. Matches that have not ended count as lost after 30 seconds. */
   end(): void {
     this.#assignments.end();
-    native.closeServer(this.#assignments.stream);
+  }
+
+  [Symbol.dispose](): void {
+    this.end();
   }
 
   /** @internal */
@@ -127,19 +174,23 @@ export class GameServer implements Ending {
   }
 
   async #handle(data: AssignmentData, handler: AssignmentHandler): Promise<void> {
-    const match = new ServerMatch(this.#matchmaking, this.#assignments.stream, data.matchId);
-    const start = async (reservations: unknown): Promise<ServerMatch> => {
-      if (await this.#matchmaking.call("start", [data.id, toJsonObject("the reservations", reservations)]))
+    const match = new ServerMatch(this.#matchmaking, this.#assignments.stream, data.matchId, !data.isBackfill);
+    const start = async (reservations: unknown, signal: AbortSignal | undefined): Promise<ServerMatch> => {
+      if (await this.#matchmaking.call("start", [data.id, toJsonObject("the reservations", reservations)])) {
+        match.dropAt(signal);
         return match;
+      }
       throw createError(
         "WITHDRAWN",
         `the assignment ${data.id} was withdrawn or rejected, so its players will not come; wait for the next`,
       );
     };
     let accepting = undefined as Promise<ServerMatch> | undefined;
+    const accept: Assignment["accept"] = (reservations = {}, options) =>
+      untilAborted(options?.signal, (accepting ??= start(reservations, options?.signal)));
     let reason = "its handler returned without calling accept";
     try {
-      await handler({ ...data, accept: (reservations = {}) => (accepting ??= start(reservations)) });
+      await handler({ ...data, accept: ASSIGNMENT_ACCEPT.wrap(accept) });
       if (await accepting) return;
     } catch (error) {
       reason = String(error);

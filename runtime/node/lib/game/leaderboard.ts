@@ -1,18 +1,16 @@
 // Leaderboards: players sorted by score.
+import { checkCalls } from "../arguments/check.js";
+import { LEADERBOARD } from "../arguments/signatures.js";
 import { type Dispatcher, nextCallId } from "../native/dispatcher.js";
-import { createError } from "../errors.js";
+import type { CallOptions } from "../handles.js";
 import { type LeaderboardEntry, native } from "../native/index.js";
+import type { Scope } from "../native/scope.js";
 
 export type { LeaderboardEntry };
 
-export interface LeaderboardOptions {
+export interface LeaderboardOptions extends CallOptions {
   /** Ranks the lowest score first, as for lap times. The order is not stored, so set it wherever you open the leaderboard. */
   lowestFirst?: boolean;
-}
-
-function checkCount(count: number): number {
-  if (count === Infinity || (Number.isInteger(count) && count >= 0)) return count;
-  throw createError("BADOPTION", `the number of players must be a non-negative integer, not ${String(count)}`);
 }
 
 /**
@@ -28,35 +26,39 @@ function checkCount(count: number): number {
 export class Leaderboard {
   readonly #id: number;
   readonly #dispatcher: Dispatcher;
+  readonly #scope: Scope | undefined;
 
-  private constructor(id: number, dispatcher: Dispatcher) {
+  static {
+    checkCalls(this.prototype, LEADERBOARD);
+  }
+
+  private constructor(id: number, dispatcher: Dispatcher, scope: Scope | undefined) {
     this.#id = id;
     this.#dispatcher = dispatcher;
+    this.#scope = scope;
   }
 
   /** @internal */
-  static async open(
-    node: number,
-    dispatcher: Dispatcher,
-    key: string,
-    options: LeaderboardOptions,
-  ): Promise<Leaderboard> {
-    const id = nextCallId();
-    const leaderboard = new Leaderboard(id, dispatcher);
-    native.openLeaderboard(node, key, options.lowestFirst ?? false, id);
-    dispatcher.listen(id, { item: () => undefined, end: () => leaderboard.close() });
-    try {
-      await dispatcher.waitFor(id);
-    } catch (error) {
-      leaderboard.close();
-      throw error;
-    }
-    return leaderboard;
+  static open(node: number, dispatcher: Dispatcher, key: string, options: LeaderboardOptions): Promise<Leaderboard> {
+    return dispatcher.signals.run(options.signal, async (scope) => {
+      const id = nextCallId();
+      const leaderboard = new Leaderboard(id, dispatcher, scope);
+      native.openLeaderboard(node, key, options.lowestFirst ?? false, id);
+      dispatcher.listen(id, { item: () => undefined, end: leaderboard.#close });
+      scope?.add(leaderboard.#close);
+      try {
+        await dispatcher.waitFor(id);
+      } catch (error) {
+        leaderboard.close();
+        throw error;
+      }
+      return leaderboard;
+    });
   }
 
   /** Returns up to `count` players with the best scores, best first. */
   top(count: number): LeaderboardEntry[] {
-    return native.topPlayers(this.#id, checkCount(count));
+    return native.topPlayers(this.#id, count);
   }
 
   /** Returns a player's rank and score, or null if the player is not on the leaderboard. */
@@ -66,7 +68,7 @@ export class Leaderboard {
 
   /** Returns a player and up to `count` neighbours on each side. */
   around(player: string, count: number): LeaderboardEntry[] {
-    return native.playersAround(this.#id, player, checkCount(count));
+    return native.playersAround(this.#id, player, count);
   }
 
   /** Ranks the given players among themselves. Players without a score are left out. */
@@ -80,37 +82,50 @@ export class Leaderboard {
   }
 
   /** Like `add`, but only for integers. */
+  award(player: string, match: string, points: number, options?: CallOptions): Promise<number>;
   async award(player: string, match: string, points: number): Promise<number> {
-    if (!Number.isSafeInteger(points))
-      throw createError("BADOPTION", `points must be an integer, not ${String(points)}; use add for fractions`);
     return this.#write("award", player, match, points);
   }
 
   /** Adds to a player's score, and resolves with the sum. */
+  add(player: string, match: string, score: number, options?: CallOptions): Promise<number>;
   add(player: string, match: string, score: number): Promise<number> {
     return this.#write("add", player, match, score);
   }
 
   /** Replaces a player's score, and resolves with the current one. */
+  set(player: string, match: string, score: number, options?: CallOptions): Promise<number>;
   set(player: string, match: string, score: number): Promise<number> {
     return this.#write("set", player, match, score);
   }
 
   /** Replaces a player's score if the new one ranks better, and resolves with the best one. */
+  keepBest(player: string, match: string, score: number, options?: CallOptions): Promise<number>;
   keepBest(player: string, match: string, score: number): Promise<number> {
     return this.#write("keepBest", player, match, score);
   }
 
   /** Removes a player and the player's award history. */
+  remove(player: string, options?: CallOptions): Promise<void>;
   async remove(player: string): Promise<void> {
     await this.#write("remove", player, "", 0);
   }
 
   /** Frees this handle's sorted index. The scores remain. */
   close(): void {
-    this.#dispatcher.remove(this.#id);
-    native.closeLeaderboard(this.#id);
+    this.#close();
   }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
+  readonly #close = (): void => {
+    this.#scope?.delete(this.#close);
+    this.#dispatcher.remove(this.#id);
+    this.#dispatcher.resolve(this.#id);
+    native.closeLeaderboard(this.#id);
+  };
 
   async #write(operation: string, player: string, match: string, score: number): Promise<number> {
     const call = nextCallId();

@@ -1,11 +1,15 @@
 // Matchmaking: queues, ready checks and each player's status.
+import { checkCalls } from "../arguments/check.js";
+import { MATCHMAKING, MATCH_POOL } from "../arguments/signatures.js";
 import { type Dispatcher, invokeCallback, nextCallId } from "../native/dispatcher.js";
 import { createError } from "../errors.js";
 import { FollowedTickets } from "./followed-tickets.js";
 import { type AssignmentHandler, GameServer, type ServerOptions, type Ticket } from "./game-server.js";
-import { checkInteger, checkString, toJson } from "../native/json-arguments.js";
+import { checkInteger, fromJson, toJson } from "../native/json-arguments.js";
 import { type ActorKind, native } from "../native/index.js";
-import type { Ending, Presence } from "../data/presence.js";
+import type { Presence } from "../data/presence.js";
+import { type CallOptions, type Ending, type Handle, toHandle } from "../handles.js";
+import type { Scope } from "../native/scope.js";
 import { callAsStream } from "../native/streams.js";
 
 /** A match created by a matchmaking queue. */
@@ -83,6 +87,10 @@ export class Matchmaking {
   readonly followedTickets: FollowedTickets;
   readonly #dispatcher: Dispatcher;
 
+  static {
+    checkCalls(this.prototype, MATCHMAKING);
+  }
+
   /** @internal */
   constructor(kind: ActorKind, dispatcher: Dispatcher, presence: Presence) {
     this.kind = kind;
@@ -97,7 +105,7 @@ export class Matchmaking {
 
   /** Offers a game server's capacity to all pools of this kind, and calls `handler` with each assignment. */
   serve(options: ServerOptions, handler: AssignmentHandler): GameServer {
-    return new GameServer(this, options, checkFunction(handler));
+    return new GameServer(this, options, handler);
   }
 
   /** Returns a player's status, from this node's replica. */
@@ -109,18 +117,15 @@ export class Matchmaking {
    * Calls `listener` with a player's status and each change, whichever node has queued the player's party. It also keeps
    * the player's tickets from {@link MatchPool.enqueue} in their queues.
    */
-  follow(player: string, listener: (status: MatchStatus) => void): Ending {
-    checkFunction(listener);
-    const tickets = this.followedTickets.keep(checkString("a player", player));
+  follow(player: string, listener: (status: MatchStatus) => void, options?: CallOptions): Handle {
+    const tickets = this.followedTickets.keep(player);
     const report = (status: unknown): void => {
       tickets.update(status as MatchStatus);
       listener(status as MatchStatus);
     };
-    return this.listen(
-      (stream) => native.followStatus(this.kind, player, stream),
-      report,
-      () => tickets.end(),
-    );
+    const start = (stream: number): void => native.followStatus(this.kind, player, stream);
+    const following = this.listen(start, report, options?.signal, () => tickets.end());
+    return toHandle(() => following.end());
   }
 
   /** Returns the result that a match has stored within the last hour, or `null`. */
@@ -129,11 +134,13 @@ export class Matchmaking {
   }
 
   /** Accepts a player's ready check. Resolves with `false` if none is in progress. */
+  accept(player: string, options?: CallOptions): Promise<boolean>;
   accept(player: string): Promise<boolean> {
     return this.call("accept", [player]);
   }
 
   /** Takes a player's party out of the queue, or declines its ready check. Resolves with `false` if it is not waiting. */
+  cancel(player: string, options?: CallOptions): Promise<boolean>;
   async cancel(player: string): Promise<boolean> {
     const [wasWaiting, wasStored] = await Promise.all([
       this.call<boolean>("cancel", [player]),
@@ -144,13 +151,18 @@ export class Matchmaking {
   }
 
   /** @internal */
+  scopeOf(signal: AbortSignal | undefined): Scope | undefined {
+    return this.#dispatcher.signals.of(signal);
+  }
+
+  /** @internal */
   read(command: string, name: string): unknown {
-    return JSON.parse(native.readMatchmaking(this.kind, command, checkString(`the argument of ${command}`, name)));
+    return fromJson(native.readMatchmaking(this.kind, command, name));
   }
 
   /** @internal */
   async call<Reply>(command: string, args: string[], signal?: AbortSignal): Promise<Reply> {
-    return JSON.parse(
+    return fromJson(
       await callAsStream(
         this.#dispatcher,
         (stream) => native.callMatchmaking(this.kind, command, args, stream),
@@ -163,19 +175,23 @@ export class Matchmaking {
   listen(
     start: (stream: number) => void,
     listener: (item: unknown) => void,
-    onEnd?: () => void,
+    signal: AbortSignal | undefined,
+    onEnd: (stream: number) => void,
   ): Ending & { stream: number } {
     const stream = nextCallId();
+    const scope = this.#dispatcher.signals.of(signal);
     const end = () => {
+      scope?.delete(end);
       this.#dispatcher.remove(stream);
       native.endStream(stream);
-      onEnd?.();
+      onEnd(stream);
     };
     start(stream);
     this.#dispatcher.listen(stream, {
-      item: (json) => invokeCallback(() => listener(JSON.parse(json as string))),
+      item: (json) => invokeCallback(() => listener(fromJson(json as string))),
       end,
     });
+    scope?.add(end);
     return { stream, end };
   }
 }
@@ -186,10 +202,14 @@ export class MatchPool {
   options: PoolOptions;
   readonly #matchmaking: Matchmaking;
 
+  static {
+    checkCalls(this.prototype, MATCH_POOL);
+  }
+
   /** @internal */
   constructor(matchmaking: Matchmaking, name: string, seats: number) {
     this.#matchmaking = matchmaking;
-    this.options = { name, seats: checkInteger("the number of seats", seats, 1), equal: [], overlapping: [] };
+    this.options = { name, seats, equal: [], overlapping: [] };
   }
 
   /**
@@ -197,12 +217,12 @@ export class MatchPool {
    * defaults are 50 and 25.
    */
   widening(atFirst: number, eachSecond: number): this {
-    return this.#with({ widening: [atFirst, eachSecond].map((by) => checkInteger("a widening value", by, 0)) });
+    return this.#with({ widening: [atFirst, eachSecond] });
   }
 
   /** Returns a pool whose queue divides the seats into this many balanced teams. Each party stays in one team. */
   teams(count: number): this {
-    return this.#with({ teams: checkInteger("the number of teams", count, 1) });
+    return this.#with({ teams: count });
   }
 
   /** Returns a pool that matches only tickets with the same value for this attribute. */
@@ -227,19 +247,17 @@ export class MatchPool {
 
   /** Returns a pool whose rating tolerance stops growing at this difference. */
   maxTolerance(difference: number): this {
-    return this.#with({ maxTolerance: checkInteger("a tolerance", difference, 0) });
+    return this.#with({ maxTolerance: difference });
   }
 
   /** Returns a pool whose matches may start with as few as `players`, once one of them has waited this long. */
   minPlayers(players: number, afterMilliseconds: number): this {
-    return this.#with({
-      minPlayers: [checkInteger("a minimum", players, 1), checkInteger("a waiting time", afterMilliseconds, 0)],
-    });
+    return this.#with({ minPlayers: [players, afterMilliseconds] });
   }
 
   /** Returns a pool whose matches start only if all players accept within this time. */
   readyCheck(milliseconds: number): this {
-    return this.#with({ readyCheck: checkInteger("the milliseconds of a ready check", milliseconds, 100, 600_000) });
+    return this.#with({ readyCheck: milliseconds });
   }
 
   /** Returns the queue's length and waiting times, from this node's replica. */
@@ -251,12 +269,12 @@ export class MatchPool {
    * Queues a party and resolves once it is placed in a match with players of a similar rating. Aborting the signal
    * removes the party from the queue. Rejects with `CANCELLED`, `REPLACED`, or `DECLINED`, whose `players` did not accept.
    */
-  async queue(party: string | string[], rating: number, { signal, ...options }: QueueOptions = {}): Promise<Matched> {
-    const ticket = toTicket("queue", party, rating, options);
+  async queue(party: string | string[], rating: number, options: QueueOptions = {}): Promise<Matched> {
+    const ticket = toTicket(party, rating, options);
     const { state, ...outcome } = await this.#matchmaking.call<Matched & { state: string; message?: string }>(
       "submit",
       [toJson(this.options), toJson(ticket)],
-      signal,
+      options.signal,
     );
     if (state === "matched") return outcome;
     throw Object.assign(new Error(outcome.message), outcome);
@@ -275,14 +293,9 @@ export class MatchPool {
    * To learn who has declined a ready check, use `queue` instead, whose ticket ends when the calling process stops.
    */
   async enqueue(party: string | string[], rating: number, options: Omit<QueueOptions, "signal"> = {}): Promise<void> {
-    if ("signal" in options)
-      throw createError(
-        "BADOPTION",
-        "enqueue takes no signal, because its ticket outlives the call; use matchmaking.cancel(player)",
-      );
     await this.#matchmaking.followedTickets.add({
       pool: this.options,
-      ticket: toTicket("enqueue", party, rating, options),
+      ticket: toTicket(party, rating, options),
     });
   }
 
@@ -299,27 +312,16 @@ export class MatchPool {
 }
 
 function toTicket(
-  method: string,
   party: string | string[],
   rating: number,
-  { attributes = {}, waited = 0, ...others }: Omit<QueueOptions, "signal">,
+  options: Omit<QueueOptions, "signal">,
 ): Omit<Ticket, "team"> {
-  const unknown = Object.keys(others).join(", ");
-  if (unknown)
-    process.emitWarning(
-      `${method} ignores the options ${unknown}; pass a ticket's own values in \`attributes\``,
-      "HeadcountWarning",
-    );
+  const attributes = options.attributes ?? {};
   if (!toJson(attributes).startsWith("{")) throw createError("BADOPTION", "the attributes are not a JSON object");
   return {
-    players: [party].flat().map((player) => checkString("a player", player)),
+    players: [party].flat(),
     rating: checkInteger("a rating", Math.round(rating), -(2 ** 31)),
     attributes,
-    waited: checkInteger("a waiting time", Math.round(waited), 0),
+    waited: checkInteger("a waiting time", Math.round(options.waited ?? 0), 0),
   };
-}
-
-function checkFunction<Callback>(callback: Callback): Callback {
-  if (typeof callback === "function") return callback;
-  throw createError("BADOPTION", "the last argument must be a function");
 }

@@ -4,6 +4,7 @@ import { type HeadcountError, createError } from "../errors.js";
 import { type NativeValue, copyIndex, native } from "./index.js";
 import { tolerateOutage } from "./outages.js";
 import { type ClusterFeature, unsupportedError } from "./redis-backend.js";
+import { SignalScopes } from "./scope.js";
 import { nextTick, queueMicrotask } from "../timers.js";
 
 /** Receives a stream's items. `end` is called once: with an error, or without one if the stream or its node ended. */
@@ -53,6 +54,7 @@ export function invokeCallback(call: () => void): void {
 export class Dispatcher {
   /** @internal All presence handles of a node share it. */
   readonly order = new CallOrder();
+  readonly signals = new SignalScopes();
   /** The number of the node's first presence handle, which lasts as long as the node. */
   handle = -1;
   /** Whether the node's backend is Redis. The native module then keeps the order of calls. */
@@ -170,6 +172,7 @@ export class Dispatcher {
     for (const call of this.#calls.values()) call.reject(this.#closedError());
     this.#calls.clear();
     for (const stream of [...this.#streams.keys()]) this.#endStream(stream);
+    this.signals.clear();
   }
 
   #closedError(): HeadcountError {

@@ -2,6 +2,7 @@
 import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
 import { type HeadcountError, createError } from "../errors.js";
 import { type NativeValue, type RosterName, native } from "./index.js";
+import { fromJson } from "./json-arguments.js";
 import type { RosterSession, RosterUpdate } from "../data/roster.js";
 import { type StartedStream, startStream } from "./streams.js";
 
@@ -135,7 +136,7 @@ class FollowerGroup {
     const gone: string[] = [];
     for (const [key, sessions, hasArrived] of changes) {
       if (sessions === null) gone.push(key);
-      else players.push([key, JSON.parse(sessions) as RosterSession<unknown>[]]);
+      else players.push([key, fromJson(sessions) as RosterSession<unknown>[]]);
       if (hasArrived) arrived.push(key);
     }
     const count = (member.count = (member.count ?? 0) + arrived.length - gone.length);

@@ -1,8 +1,8 @@
 // Loads the native module for this platform and declares its interface. The functions are documented in `src/`.
 import { nativeModulePath, platform } from "../platform.js";
 
-/** A key or a value. Numbers are stored as text. */
-export type Data = string | number | Uint8Array;
+/** A key or a value. Numbers are stored as text, and any typed array or buffer as its bytes. */
+export type Data = string | number | ArrayBufferView | ArrayBufferLike;
 /** A value returned by the native module. `undefined` means that the result is delivered later. */
 export type NativeValue = null | undefined | boolean | number | string | Buffer | NativeValue[];
 
@@ -80,6 +80,7 @@ export interface Native {
   followEndedSessions(handle: number): void;
 
   run(handle: number, args: Data[], call: number): NativeValue;
+  runCancellable(handle: number, args: Data[], call: number): NativeValue;
   count(handle: number, args: Data[], call: number): string | undefined;
   incrbyExpireNx(handle: number, key: Data, by: number, seconds: number, call: number): NativeValue;
   compareAndSet(handle: number, key: Data, expected: Data | null, next: Data | null, call: number): NativeValue;

@@ -3,12 +3,16 @@ import { keyName } from "./call-order.js";
 import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
 import type { HeadcountError } from "../errors.js";
 import { type Data, type NativeValue, native } from "./index.js";
-import type { Ending, Others } from "../data/presence.js";
-import type { Scope } from "./scope.js";
+import type { Others } from "../data/presence.js";
+import { type CallOptions, type Ending, type Handle, toHandle } from "../handles.js";
+import { untilAborted } from "./scope.js";
 import { warnRarely } from "../warnings.js";
 
+/** Called when a stream has ended by itself or with its node. */
+export type EndCallback = (error?: HeadcountError) => void;
+
 interface StreamCallbacks {
-  end?: ((error?: HeadcountError) => void) | undefined;
+  end?: EndCallback | undefined;
 }
 
 /** A stream that can be ended before it is active. */
@@ -17,30 +21,32 @@ export interface StartedStream extends Ending {
   active: Promise<unknown>;
 }
 
-/** Starts a stream, and resolves once it is active. */
-export async function openStream(
+/** Starts a stream, and resolves with its handle once it is active. The signal can end it, also before that. */
+export function openStream(
   dispatcher: Dispatcher,
-  start: (stream: number) => void,
-  callbacks: StreamCallbacks,
-  item: (item: NativeValue) => void,
-): Promise<Ending> {
-  return whenActive(startStream(dispatcher, start, callbacks, item));
-}
-
-/** Resolves once the stream is active. `scope` can end it, also before that. */
-export async function whenActive(stream: StartedStream, scope?: Scope): Promise<Ending> {
-  const end = (): void => {
-    scope?.delete(end);
-    stream.end();
-  };
-  scope?.add(end);
-  try {
-    await stream.active;
-  } catch (error) {
-    scope?.delete(end);
-    throw error;
-  }
-  return { end };
+  options: StreamCallbacks & CallOptions,
+  start: (callbacks: { end: EndCallback }) => StartedStream,
+): Promise<Handle> {
+  return dispatcher.signals.run(options.signal, async (scope) => {
+    const end = (): void => {
+      scope?.delete(end);
+      stream.end();
+    };
+    const stream = start({
+      end(error) {
+        scope?.delete(end);
+        options.end?.(error);
+      },
+    });
+    scope?.add(end);
+    try {
+      await stream.active;
+    } catch (error) {
+      scope?.delete(end);
+      throw error;
+    }
+    return toHandle(end);
+  });
 }
 
 export function startStream(
@@ -96,15 +102,12 @@ export async function callAsStream(
   start: (stream: number) => void,
   signal?: AbortSignal,
 ): Promise<string> {
-  signal?.throwIfAborted();
   const stream = nextCallId();
-  const abort = () => dispatcher.reject(stream, signal?.reason as HeadcountError);
   start(stream);
-  signal?.addEventListener("abort", abort);
   try {
-    return (await dispatcher.waitFor(stream)) as string;
+    return (await untilAborted(signal, dispatcher.waitFor(stream))) as string;
   } finally {
-    signal?.removeEventListener("abort", abort);
+    dispatcher.resolve(stream);
     native.endStream(stream);
   }
 }

@@ -201,6 +201,18 @@ pub(crate) fn to_json(value: &impl serde::Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
+/// Bytes within a JSON result: a string if they are valid UTF-8, and otherwise a list of numbers.
+pub(crate) struct BytesJson<'a>(pub(crate) &'a [u8]);
+
+impl serde::Serialize for BytesJson<'_> {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match str::from_utf8(self.0) {
+            Ok(text) => to.serialize_str(text),
+            Err(_) => to.collect_seq(self.0),
+        }
+    }
+}
+
 /// An error for JavaScript. Its code is the prefix of the corresponding Redis error.
 pub(crate) type CodedError = napi::Error<String>;
 

@@ -55,6 +55,26 @@ test("two players join, steer and leave, and a follower receives events until th
   await until(() => !ann.tell("steer", { player: "ann", to: 0 }));
 });
 
+test("a player leaves the match at an abort or a disposal", async () => {
+  for (const way of ["abort", "dispose"]) {
+    const [pool, connection] = [duels.pool(way, 2), new AbortController()];
+    const { id } = await pool.join("ann");
+    let hasEnded = false;
+    await duels.get(id).follow({ end: () => (hasEnded = true) });
+    const bob = await duels.join(id, "bob", { signal: connection.signal });
+    if (way === "abort") connection.abort();
+    else bob[Symbol.dispose]();
+    await until(() => hasEnded);
+  }
+});
+
+test("an actor gets bytes as a list of numbers", async () => {
+  const actor = await duels.create("bytes");
+  // `serde` reads the fields of a struct from a list too, and names the first that does not fit.
+  await assert.rejects(actor.ask("steer", Uint8Array.of(200, 1)), { message: /integer `200`, expected a string/ });
+  assert.throws(() => actor.tell("steer", { player: "ann", to: NaN }), { code: "BADOPTION" });
+});
+
 test("a queue matches only the players who are still waiting", async () => {
   const pool = duels.pool("rated", 2).widening(10, 0);
   await pool.queue(["one", "party"], 0);

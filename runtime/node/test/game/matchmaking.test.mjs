@@ -48,7 +48,7 @@ test("a ticket can be cancelled in the turn in which it was queued", async () =>
   assert.equal(await matchmaking.cancel("ann"), true);
   await cancelled;
   await assert.rejects(matchmaking.pool("ruled", 2).rule("roles").queue("ann", 0), /cannot have a rule/);
-  assert.throws(() => matchmaking.serve({ address: "s", capcity: 2 }, () => {}), /unknown field `capcity`/);
+  assert.throws(() => matchmaking.serve({ address: "s", capcity: 2 }, () => {}), /but it got capcity/);
 });
 
 class Duel extends Room {

@@ -351,22 +351,6 @@ for (const side of ["another", "the same"])
     assert.deepEqual(events, expected);
   });
 
-test("channels and requests send errors and buffers, and warn of what JSON loses", async () => {
-  const received = [];
-  await b.channel("values").subscribe((value) => received.push(value));
-  await b.serve("values", (value) => value);
-  const values = [Object.assign(new RangeError("too far"), { code: 7 }), { bytes: new Uint8Array([1, 2]).buffer }];
-  const expected = [{ name: "RangeError", message: "too far", code: 7 }, { bytes: { type: "Buffer", data: [1, 2] } }];
-  for (const value of values) await a.channel("values").publish(value);
-  await until(() => received, expected);
-  assert.deepEqual(await a.ask("b", "values", values), expected);
-
-  const warned = nextWarning(/"score" is a Promise; await it first/);
-  await a.channel("values").publish({ score: Promise.resolve(7) });
-  await warned;
-  assert.deepEqual(await a.ask("b", "values", new Map([[1, 2]])), {});
-});
-
 test("a rate limiter keeps the expiry of its first increment", async () => {
   for (const [key, presence] of Object.entries({ plain: a.presence, atomic: a.presence.atomic() })) {
     const counts = await Promise.all([presence.incrbyExpireNx(key, 1, 1000), presence.incrbyExpireNx(key, 2, 9000)]);

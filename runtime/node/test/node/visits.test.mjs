@@ -196,11 +196,12 @@ for (const stop of ["abort", "leave"]) {
   });
 }
 
-test("a second handler with another delay causes a warning", async () => {
-  const warning = nextWarning(/"jobs" has handlers of onOffline with different delays/);
-  const handlers = await Promise.all([1000, 2000].map((after) => a.roster("jobs").onOffline(() => {}, { after })));
-  await warning;
+test("a second handler with another delay is refused", async () => {
+  const handle = (after) => a.roster("jobs").onOffline(() => {}, { after });
+  const handlers = [await handle(1000), await handle(1000)];
+  await assert.rejects(handle(2000), { code: "BADOPTION", message: /"jobs" already has a handler/ });
   handlers.forEach((handler) => handler.end());
+  (await handle(2000)).end();
 });
 
 test("bad options are refused", async () => {

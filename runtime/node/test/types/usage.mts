@@ -36,6 +36,37 @@ rooms.connect("alice", { packet() {} }).join(friends, "red");
 // @ts-expect-error -- lists cannot be nested
 rooms.to([friends]);
 
+{
+  const { signal } = new AbortController();
+  await using second = await Node.start({ signal });
+  const { presence } = second;
+  using guard = await lobby.track("alice", { level: 7 });
+  using seat = await lobby.tryTrack("alice", { level: 7 }, 2);
+  using friends = await lobby.follow(["bob"], () => {});
+  using subscription = await presence.raw().subscribe("bytes", (bytes) => bytes.readUInt8(), { signal });
+  using session = presence.session({ signal });
+  using lock = await second.lock("job", { timeout: 1000, signal });
+  using board = await second.leaderboard("laps", { signal });
+  using binary = (await second.rooms("/", { signal })).raw();
+  using socket = binary.connect("alice", { packet: (bytes) => bytes.readUInt8(), signal });
+  using place = await second.actors("pong").join("duel", "alice", { signal });
+  using server = second.matchmaking("arena").serve({ address: "a", signal }, async ({ accept }) => {
+    using match = await accept({}, { signal });
+  });
+  await guard.update({ level: 8 }, { signal });
+  await second.ask("game-2", "ping", null, { signal });
+  await second.ask("game-2", "ping", null, 200, { signal });
+  await session.set("position", Float32Array.of(1, 2), { signal });
+  await presence.del(["a", "b"], { signal });
+  await presence.sadd("set", "a", "b", { signal });
+  (await presence.hset("room", "map", "dust")) satisfies boolean;
+  (await presence.hset("room", { map: "dust" })) satisfies number;
+  (await presence.hset("room", "map", "dust", "mode", "duel")) satisfies number;
+  (await presence.raw().presencesOf("lobby", "alice")).map(({ meta }) => meta.readUInt8());
+  // @ts-expect-error -- a flag of Redis
+  await presence.set("code", "x", { EX: 60 });
+}
+
 new HeadcountDriver(new HeadcountPresence(node));
 new Server({ adapter: createAdapter(node) });
 
