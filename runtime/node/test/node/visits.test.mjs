@@ -213,7 +213,7 @@ test("bad options are refused", async () => {
     { exclusive: "yes" },
   ])
     assert.throws(() => a.roster("bad", options), { code: "BADOPTION" });
-  assert.throws(() => a.roster("bad", { reconnectWindow: "15s" }), /but it got reconnectWindow: string/);
+  assert.throws(() => a.roster("bad", { reconnectWindow: "15s" }), /`reconnectWindow` of node.roster .* not a string/);
   for (const options of [undefined, {}, { after: 999 }, { after: 1000, delay: 1 }])
     await assert.rejects(
       a.roster("bad").onOffline(() => {}, options),
