@@ -71,6 +71,8 @@ export class Checker {
   readonly #types: Type[];
   /** The number of arguments up to the last that is required. */
   readonly #required: number;
+  /** The number of leading arguments that may be any string. */
+  readonly #maxTexts: number;
   /** Whether the wrapper takes the option `signal`, after the method's own arguments. */
   readonly #addsSignal: boolean;
   readonly #overload: Checker | undefined;
@@ -81,6 +83,8 @@ export class Checker {
     this.#names = Object.keys(signature.parameters);
     this.#types = Object.values(signature.parameters);
     this.#required = this.#types.findLastIndex((type) => !type.isOptional) + 1;
+    const firstOther = [...this.#types, signature.rest?.[1]].findIndex((type) => !type?.test(""));
+    this.#maxTexts = firstOther < 0 ? Infinity : firstOther;
     this.#addsSignal = signature.isAsync && !signature.takesNoSignal && !this.#types.some((type) => type.fields);
     this.#overload = signature.overload && new Checker(name, signature.overload.signature);
   }
@@ -90,8 +94,13 @@ export class Checker {
     if (this.signature.surplus === "ignored") return method;
     // eslint-disable-next-line @typescript-eslint/no-this-alias -- the wrapper needs its own `this`
     const checker = this;
+    const [required, maxTexts] = [this.#required, this.#maxTexts];
     return function (this: unknown, ...args: unknown[]): unknown {
-      if (checker.#isValidAsIs(args)) return Reflect.apply(method, this, args);
+      // Most calls of commands have only strings, which need no call of a type's test.
+      let texts = 0;
+      while (texts < args.length && typeof args[texts] === "string") texts++;
+      const isText = texts === args.length && texts >= required && texts <= maxTexts;
+      if (isText || checker.#isValidAsIs(args)) return Reflect.apply(method, this, args);
       return checker.#call(method as unknown as Method, this, args);
     } as unknown as Wrapped;
   }

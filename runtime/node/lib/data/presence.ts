@@ -549,16 +549,12 @@ export class Presence<Value extends string | Buffer = string> {
     fields: Record<string, Data> | ReadonlyMap<Data, Data> | readonly Data[],
     options?: CallOptions,
   ): Promise<number>;
-  hset(
-    key: Data,
-    field: Data,
-    value: Data,
-    ...pairs: [Data, Data, ...Data[]] | [Data, Data, ...Data[], CallOptions]
-  ): Promise<number>;
-  async hset(key: Data, ...args: unknown[]): Promise<boolean | number> {
+  hset(key: Data, field: Data, value: Data, ...pairs: [Data, Data, ...(Data | CallOptions)[]]): Promise<number>;
+  async hset(key: Data, fields: unknown, last?: unknown): Promise<boolean | number> {
     // The signature turns several fields into one array.
-    if (Array.isArray(args[0])) return (await this.#run("local", "HSET", key, ...(args[0] as Data[]))) as number;
-    const [field, value] = args as [Data, Data];
+    if (Array.isArray(fields)) return (await this.#run("local", "HSET", key, ...(fields as Data[]))) as number;
+    const field = fields as Data;
+    const value = last as Data;
     return this.#isFast(key)
       ? fastPaths.hset(this.#handle, key, field, value)
       : (await this.#runOnField("local", "HSET", key, field, value)) === 1;
