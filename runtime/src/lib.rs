@@ -51,6 +51,8 @@ pub mod node;
 mod persistence;
 #[cfg(feature = "redis")]
 mod redis_node;
+#[doc(hidden)] // for the CLI and the npm package
+pub mod relays;
 pub mod roster;
 mod server;
 pub mod service;

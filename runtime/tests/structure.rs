@@ -31,7 +31,7 @@ const LAYERS: [(&str, &str); 7] = [
     (
         "runtime",
         "call config persistence simulation any_presence json channel data roster node redis_node \
-         any_node service backup doctor metrics server start api",
+         any_node service backup doctor metrics server start relays api",
     ),
     ("simulations", "shared simulator verification cli+main"),
 ];

@@ -4,12 +4,12 @@
 //! ones.
 
 use futures::future::try_join_all;
+use headcount::relays::Network;
 use headcount_cluster::platform::open_files;
 use tokio::time::Instant;
 
 use super::DemoError;
 use super::checks::{Inbox, Verdict, View, eventually};
-use super::network::Network;
 use super::process::{Launcher, NodeProcess};
 
 /// The running nodes and their network.

@@ -2,9 +2,9 @@
 //!
 //! The demo is a client of each node's console. Every value that it prints was read from a node,
 //! and every claim is checked against those values. It waits for conditions, so a slow machine only
-//! makes it longer. The exit code is 0 only if all checks pass.
+//! makes it longer. The exit code is 0 only if all checks pass. The nodes are connected by
+//! [`headcount::relays`], which can partition them.
 //!
-//! - `network`: relays between the nodes, which can partition them
 //! - `process`: one node process and its console
 //! - `cluster`: all nodes, and waiting until they show what is expected
 //! - `checks`: what a client can observe, and its comparison with the expected state
@@ -14,7 +14,6 @@
 mod checks;
 mod cluster;
 mod narrator;
-mod network;
 mod process;
 mod scenario;
 

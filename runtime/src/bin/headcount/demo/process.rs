@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 
+use headcount::relays::{Network, bind_free_port};
 use tokio::sync::mpsc;
 
 use super::checks::Inbox;
-use super::network::{Network, bind_free_port};
 use super::{DemoError, WAIT_TIMEOUT};
 
 /// How often a node is started. Another process can take a free port before the node binds it.

@@ -144,7 +144,9 @@ impl Scenario<'_> {
             self.survivors()
         );
         narrator.heading(&heading).await;
-        self.cluster.network.isolate(last);
+        self.cluster
+            .network
+            .partition(|node| u32::from(node == last));
         let started = Instant::now();
 
         let mut others = self.view_before_partition();
