@@ -47,6 +47,7 @@ use self::maintenance::timers::ClockCheck;
 use self::monitoring::health_checks::HealthHistory;
 use self::monitoring::notices::Notices;
 use self::monitoring::slow_nodes::SlowNodes;
+pub use self::monitoring::view::{ClusterView, PeerView};
 pub use self::peers::PATIENCE;
 use self::peers::Peers;
 pub(crate) use self::peers::{Audience, Awaited, Recipients};

@@ -30,6 +30,7 @@ import { RoomHost } from "./native/room-host.js";
 import { Rooms, type RoomsOptions } from "./game/rooms.js";
 import { Roster, type RosterOptions } from "./data/roster.js";
 import { warn } from "./warnings.js";
+import { startHook } from "./testing/start-hook.js";
 import {
   clearTimeout,
   performance,
@@ -181,6 +182,10 @@ export class Node extends EventEmitter<NodeEvents> {
    * for the cluster's data. On Redis, it resolves once it has its lease.
    */
   static async start(options: NodeOptions = {}): Promise<Node> {
+    return startHook()?.(options, (it) => Node.#start(it)) ?? Node.#start(options);
+  }
+
+  static async #start(options: NodeOptions): Promise<Node> {
     const { fromEnv, ...settings } = readOptions("Node.start", options);
     if (fromEnv !== undefined && typeof fromEnv !== "boolean")
       throw createError(
@@ -352,6 +357,11 @@ export class Node extends EventEmitter<NodeEvents> {
   /** @internal */
   clusterTime(): number {
     return native.clusterTime(this.#id);
+  }
+
+  /** @internal */
+  view(awaited: string[]): string {
+    return native.view(this.#id, awaited);
   }
 
   /** @internal */

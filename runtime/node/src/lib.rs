@@ -26,6 +26,7 @@ mod shared_watches;
 mod steered_stream;
 mod streams;
 mod subscriptions;
+mod testing;
 mod tracking;
 
 use std::cell::Cell;
@@ -82,6 +83,7 @@ pub fn begin(env: Env) -> napi::Result<u32> {
             game::leaderboards::drop_all();
             presence_handles::drop_all();
             nodes::kill_all();
+            testing::drop_all();
         })?;
         bridge::logging::init();
     }

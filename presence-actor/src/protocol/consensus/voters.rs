@@ -142,6 +142,26 @@ impl State {
         !is_live(participants, id) && !is_linking
     }
 
+    /// Whether this node expects no election and no change of the voters: it has a leader, or knows
+    /// that there can be none.
+    pub(in crate::protocol) fn is_consensus_settled(&self) -> bool {
+        if self.leader().is_none() {
+            return self.lacks_majority() && !self.needs_review();
+        }
+        let known = &self.consensus.known.configuration;
+        let has_wanted_voters = || {
+            let status = self.status();
+            let participants = self.participants(&status);
+            let latest = self.consensus.raft.configuration();
+            !latest.is_joint()
+                && latest.voters == known.voters
+                && self.consensus.raft.has_committed_in_term()
+                && has_live_majority(&known.voters, &participants)
+                && self.wanted_voters(&known.voters, &participants, |_| true) == known.voters
+        };
+        !known.is_joint() && !self.is_pending_voter() && (!self.is_leader() || has_wanted_voters())
+    }
+
     /// Whether this node should become a voter and is not one yet, or has no leader yet.
     pub(crate) fn is_pending_voter(&self) -> bool {
         let Some(me) = &self.node else {

@@ -5,3 +5,4 @@ mod invariants;
 pub(crate) mod log;
 pub(crate) mod notices;
 pub(super) mod slow_nodes;
+pub(super) mod view;

@@ -73,6 +73,14 @@ export interface Native {
   takeLeaveLog(): string;
   kill(node: number): void;
 
+  view(node: number, awaited: string[]): string;
+  openNetwork(ports: number[]): number;
+  relayAddress(network: number, node: number): string;
+  partitionNetwork(network: number, sides: number[]): void;
+  closeRelay(network: number, node: number): void;
+  hasIdleConnection(network: number, first: number, second: number): boolean;
+  closeNetwork(network: number): void;
+
   presence(node: number): number;
   derive(handle: number, kind: "owned" | "session" | "atomic" | "raw"): number;
   acknowledged(handle: number, nodes: number, milliseconds: number): number;

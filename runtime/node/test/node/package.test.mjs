@@ -58,7 +58,7 @@ test("the manual's examples work with the installed package", async (context) =>
   );
   assert.match(run("npx", "headcount", "keygen"), /^[\w+/]{43}=\n$/);
 
-  const [lobby] = /\/\/ lobby\.test\.mjs.*?(?=```)/s.exec(readPage("development.md"));
+  const [lobby] = /\/\/ lobby\.test\.mjs.*?(?=```)/s.exec(readPage("testing.md"));
   fs.writeFileSync(path.join(directory, "lobby.test.mjs"), lobby);
   assert.match(run("node", "--test", "lobby.test.mjs"), /pass 1/);
 

@@ -29,7 +29,7 @@ for (const [version, types] of versions) {
       types: ["node"],
     };
     const program = ts.createProgram(
-      ["usage.mts", "colyseus.mts"].map((name) => path.join(root, "test/types", name)),
+      ["usage.mts", "colyseus.mts", "testing.mts"].map((name) => path.join(root, "test/types", name)),
       options,
     );
     const files = program.getSourceFiles();
