@@ -71,7 +71,7 @@ export class TestCluster {
     const plan = planCluster(options);
     const cluster = new TestCluster(plan);
     try {
-      await cluster.#start(limitsOf(plan.timeout, plan.signal));
+      await cluster.#start();
     } catch (error) {
       await cluster.stop().catch(() => undefined);
       throw error;
@@ -154,8 +154,9 @@ export class TestCluster {
   };
 
   /** Starts the members one by one, each with all earlier ones as its seeds. */
-  async #start(limits: Limits): Promise<void> {
-    const { nodes, servers, options, isPersistent } = this.#plan;
+  async #start(): Promise<void> {
+    const { nodes, servers, options, isPersistent, timeout, signal } = this.#plan;
+    const failure = "the cluster did not start";
     const ports = [];
     while (ports.length < nodes + servers.length) ports.push(await this.#reservePort());
     const network = (this.#network = new Network(ports));
@@ -181,11 +182,11 @@ export class TestCluster {
           ? new ServerProcess(server, placement, await this.#reservePort(), reaper, onEnd)
           : await EmbeddedNode.start(placement, onEnd);
       this.#members.push(member);
-      await this.#wait("the cluster did not start", limits, () => this.#findJoinProblem(member));
+      await this.#wait(failure, limitsOf(timeout, signal), () => this.#findJoinProblem(member));
     }
     for (const server of this.#servers())
-      await this.#wait("the cluster did not start", limits, () => server.findListenProblem());
-    await this.#settle("the cluster did not start", limits);
+      await this.#wait(failure, limitsOf(timeout, signal), () => server.findListenProblem());
+    await this.#settle(failure, limitsOf(timeout, signal));
   }
 
   async #reservePort(): Promise<number> {

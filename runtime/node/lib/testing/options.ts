@@ -39,7 +39,7 @@ export interface TestClusterOptions {
   options?: TestNodeOptions;
   /** Gives each node a temporary `dataDir`. A server that sets its own gets one in any case. Default `false`. */
   persistent?: boolean;
-  /** How long the start and each fault may take, in milliseconds. Default 30,000. */
+  /** How long each member's start and each fault may take, in milliseconds. Default 30,000. */
   timeout?: number;
   /** Stops the cluster, also during its start. */
   signal?: AbortSignal;
