@@ -25,6 +25,7 @@ import { Roster, type RosterOptions } from "./data/roster.js";
 import { isSignal, untilAborted } from "./native/scope.js";
 import { openStream, startStream } from "./native/streams.js";
 import { warn } from "./warnings.js";
+import { startHook } from "./testing/start-hook.js";
 import { clearTimeout, performance, resolvesWithin, setTimeout } from "./timers.js";
 
 /** The default timeout for requests and `save`, in milliseconds. */
@@ -171,6 +172,10 @@ export class Node extends EventEmitter<NodeEvents> {
    * for the cluster's data. On Redis, it resolves once it has its lease. The node leaves when `signal` aborts.
    */
   static async start(options: NodeOptions & CallOptions = {}): Promise<Node> {
+    return startHook()?.(options, (it) => Node.#start(it)) ?? Node.#start(options);
+  }
+
+  static async #start(options: NodeOptions & CallOptions): Promise<Node> {
     const { fromEnv, signal, ...settings } = readOptions("Node.start", options);
     if (signal && !isSignal(signal))
       throw createError("BADOPTION", "the option `signal` of Node.start must be an AbortSignal");
@@ -326,6 +331,11 @@ export class Node extends EventEmitter<NodeEvents> {
   /** @internal */
   clusterTime(): number {
     return native.clusterTime(this.#id);
+  }
+
+  /** @internal */
+  view(awaited: string[]): string {
+    return native.view(this.#id, awaited);
   }
 
   /** @internal */
