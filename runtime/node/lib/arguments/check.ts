@@ -30,6 +30,8 @@ export interface Signature {
   takesNoSignal?: boolean;
   /** Names the calls for what a user of another library has probably meant. */
   advice?: string;
+  /** Describes a mistake that the types of the single arguments do not show, if they have one. */
+  findMistake?(args: unknown[]): string | undefined;
   /** Another form of the call, and what recognises it and arranges its arguments. */
   overload?: { arrange(args: unknown[]): unknown[] | undefined; signature: Signature };
 }
@@ -112,7 +114,7 @@ export class Checker {
       const type = this.#types[index] ?? this.signature.rest?.[1];
       if (!type || type.fields || !type.test(args[index])) return false;
     }
-    return true;
+    return this.signature.findMistake?.(args) === undefined;
   }
 
   #call(method: Method, target: unknown, given: unknown[]): unknown {
@@ -152,6 +154,8 @@ export class Checker {
         others.length === 1 && Array.isArray(others[0]) && !type.test(others[0]) ? others[0] : others;
       for (const value of values) args.push(this.#accept(name, type, value));
     }
+    const mistake = this.signature.findMistake?.(args);
+    if (mistake !== undefined) throw createError("BADOPTION", `${this.#usage()} ${mistake}`);
     return [args, added];
   }
 

@@ -110,6 +110,12 @@ function arrangeFields(args: unknown[]): unknown[] | undefined {
   return pairs.length >= 4 && pairs.length % 2 === 0 ? [key, pairs, ...args.slice(1 + pairs.length)] : undefined;
 }
 
+/** Recognises `setex(key, 60, "1")`, which would store 60 for a second. */
+function findSwappedSeconds([, value, seconds]: unknown[]): string | undefined {
+  if (typeof value !== "number" || typeof seconds === "number") return undefined;
+  return "takes the value before the seconds, unlike Redis; pass the seconds last, as a number";
+}
+
 export const PRESENCE = {
   subject: "presence",
   signatures: {
@@ -129,7 +135,10 @@ export const PRESENCE = {
           "use setex(key, value, seconds) for EX or PX, setNx(key, value, seconds?) for NX, compareAndSet for XX, and getset for GET",
       },
     ),
-    setex: write({ key, value, seconds }, { advice: "for NX, use setNx(key, value, seconds)" }),
+    setex: write(
+      { key, value, seconds },
+      { advice: "for NX, use setNx(key, value, seconds)", findMistake: findSwappedSeconds },
+    ),
     setNx: write({ key, value, seconds: optional(seconds) }, { advice: "for EX, pass only the seconds" }),
     getset: write({ key, value }),
     compareAndSet: write({
@@ -398,5 +407,28 @@ export const SERVER_MATCH = {
     removePlayer: write({ player }),
     finish: write({ result: anything }),
     end: writeSync({}, { advice: "to store a result, use finish(result)" }),
+  },
+};
+
+const selecting = writeSync({ rooms: oneOrList(room) }, { advice: "pass several rooms as an array" });
+const moving = write(selecting.parameters, { advice: "pass several rooms as an array" });
+const emitting = write({ event: anything }, { rest: ["args", anything], takesNoSignal: true });
+
+export const EMITTER_CLASS = { subject: "Emitter", signatures: { connect: NODE_CLASS.signatures.start } };
+
+export const EMITTER = {
+  subject: "emitter",
+  signatures: {
+    of: writeSync({ namespace: name }),
+    to: selecting,
+    in: selecting,
+    except: selecting,
+    emit: emitting,
+    serverSideEmit: emitting,
+    socketsJoin: moving,
+    socketsLeave: moving,
+    disconnectSockets: write({ close: optional(boolean) }, { advice: SELECT_ADVICE }),
+    fetchSockets: write({}, { advice: SELECT_ADVICE }),
+    close: ending,
   },
 };

@@ -4,6 +4,7 @@ import fs from "node:fs";
 import { after, test } from "node:test";
 
 import * as headcount from "headcount";
+import { Emitter } from "headcount/socket.io";
 import ts from "typescript";
 
 import { checkerOf } from "../../dist/arguments/check.js";
@@ -38,7 +39,7 @@ function publicMethods(name) {
     }));
 }
 
-const CLASSES = Object.entries(headcount).filter(([, value]) => typeof value === "function");
+const CLASSES = Object.entries({ ...headcount, Emitter }).filter(([, value]) => typeof value === "function");
 
 const CALLS = CLASSES.flatMap(([name, Class]) =>
   publicMethods(name).map(({ isStatic, method, result }) => {
@@ -70,6 +71,9 @@ async function assertFails({ label, call, result }, args, expected) {
   else assert.throws(() => call.apply(null, args), expected, label);
 }
 
+/** All their arguments are sent. */
+const EVENTS = ["Emitter.emit", "Emitter.serverSideEmit"];
+
 const STRICT_CALLS = CALLS.filter(({ checker }) => checker && checker.signature.surplus !== "ignored");
 
 test("every public method of every class has a signature", () => {
@@ -88,6 +92,7 @@ test("every public method of every class has a signature", () => {
 test("every call refuses an unknown option, and every write a surplus argument", async () => {
   for (const entry of STRICT_CALLS) {
     const { signature } = entry.checker;
+    if (EVENTS.includes(entry.label)) continue;
     const args = Object.values(signature.parameters).map(sampleOf);
     if (signature.rest) await assertFails(entry, [...args, { unknown: 1 }], { code: /^(BADOPTION|InvalidArg)$/ });
     else await assertFails(entry, argumentsWith(signature, { unknown: 1 }), { code: "BADOPTION" });
@@ -103,8 +108,10 @@ test("every call that returns a promise or a handle does nothing after an abort"
   assert.ok(waiting.length > 80);
   for (const entry of waiting) {
     // Its ticket outlives the call.
-    if (entry.label === "MatchPool.enqueue") continue;
-    const args = entry.label === "Node.start" ? [{ signal }] : argumentsWith(entry.checker.signature, { signal });
+    if (entry.label === "MatchPool.enqueue" || EVENTS.includes(entry.label)) continue;
+    const args = ["Node.start", "Emitter.connect"].includes(entry.label)
+      ? [{ signal }]
+      : argumentsWith(entry.checker.signature, { signal });
     await assertFails(entry, args, (error) => error === reason);
   }
 });
@@ -120,6 +127,7 @@ test("the flags of Redis clients are refused, with the call that does what they 
     [() => presence.set("owner", "bob", ignore), /returns a promise/],
     [() => presence.get("owner", ignore), /returns a promise/],
     [() => presence.setNx("other", "bob", "EX", 60), /only the seconds/],
+    [() => presence.setex("owner", 60, "1"), /the value before the seconds/],
     [() => presence.expire("owner", 5, "NX"), /incrbyExpireNx/],
     [() => presence.incr("other", 5), /incrby\(key, by\)/],
     [() => presence.hset("other", "map", "dust", "mode"), /needs a value/],

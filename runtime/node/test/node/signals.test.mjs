@@ -4,6 +4,7 @@ import { getEventListeners, once } from "node:events";
 import { after, test } from "node:test";
 
 import { Node } from "headcount";
+import { Emitter } from "headcount/socket.io";
 
 import { nodeOptions, startNode } from "../harness/nodes.mjs";
 import { CLUSTER_ONLY, isOnRedis } from "../harness/redis-backend.mjs";
@@ -264,6 +265,18 @@ test("an abort ends the waits of a node that is not ready", CLUSTER_ONLY, async 
   controller.abort();
   await Promise.all(calls.map((call) => assert.rejects(call, ABORTED)));
   assert.equal(listenersOf(options.signal), 0);
+});
+
+test("an emitter closes at an abort or a disposal", CLUSTER_ONLY, async () => {
+  for (const way of ["abort", "dispose"]) {
+    const controller = new AbortController();
+    const emitter = await Emitter.connect({ nodes: shared.me().address, signal: controller.signal });
+    assert.throws(() => emitter.to("red", "blue"), { code: "BADOPTION" });
+    if (way === "abort") controller.abort();
+    else emitter[Symbol.dispose]();
+    await assert.rejects(emitter.fetchSockets(), { code: "CLOSED" });
+    assert.equal(listenersOf(controller.signal), 0);
+  }
 });
 
 test("a node leaves when it is disposed of or its signal aborts", CLUSTER_ONLY, async () => {

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import vm from "node:vm";
 
+import { decode, encodeForClients } from "../../dist/socketio/protocol/codec.js";
 import { startNode, waitForReplication } from "../harness/nodes.mjs";
 import { CLUSTER_ONLY, isOnRedis } from "../harness/redis-backend.mjs";
 import { until } from "../harness/until.mjs";
@@ -94,6 +95,11 @@ test("a reply carries bytes, and fails its request if JSON would lose it", async
   assert.deepEqual(await a.ask("b", "reply", true, 60_000), expected);
   assert.deepEqual((await a.askAll("reply", true, 60_000)).b, { reply: expected });
   await assert.rejects(a.ask("b", "reply", false, 60_000), { code: "UNKNOWN" });
+});
+
+test("Socket.IO's events carry the bytes that toJSON returns", () => {
+  const inputs = [BYTES, ...JSON_FORMS.slice(-2)];
+  assert.deepEqual(decode(encodeForClients(["event", ...inputs])), ["event", BYTES, BYTES, BYTES]);
 });
 
 test("the well-known rules of JSON stay", async () => {

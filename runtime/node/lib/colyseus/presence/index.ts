@@ -146,7 +146,8 @@ export class HeadcountPresence {
   }
 
   setex(key: string, value: Value, seconds: number): Promise<void> {
-    const [name, data] = [toData(key), toData(value)];
+    // With a number as the value, `Presence` would take seconds in a string for swapped arguments.
+    const [name, data] = [toData(key), toData(typeof value === "number" ? String(value) : value)];
     return this.shared.run("setex", name, (presence) => presence.setex(name, data, toNumber(seconds)));
   }
 

@@ -9,6 +9,7 @@
 import { type HeadcountError, createError } from "../../errors.js";
 import type { SocketInfo } from "../../game/rooms.js";
 import { type NativeValue, native } from "../../native/index.js";
+import { SignalScopes } from "../../native/scope.js";
 import { type CallBatch, CallQueue, type QueuedCall, REQUEST_TIMEOUT_MS, isUnreachable } from "./call-queue.js";
 import { decode, encode } from "../protocol/codec.js";
 import { type ClientOptions, NodeClient } from "./node-client.js";
@@ -41,6 +42,7 @@ function sizeOf(operation: Operation): number {
 }
 
 export class EmitterConnection {
+  readonly signals = new SignalScopes();
   readonly #client: NodeClient;
   readonly #prober: Prober;
   readonly #queue = new CallQueue<Call>({
@@ -75,6 +77,7 @@ export class EmitterConnection {
   /** Refuses further calls, and disconnects once the queued ones have finished. */
   close(): void {
     this.#isClosed = true;
+    this.signals.clear();
     void this.#queue.drained().then(() => this.#client.close());
   }
 
@@ -109,6 +112,9 @@ export class EmitterConnection {
   async #fetchSockets(namespace: string, { rooms, except }: SocketFilter): Promise<unknown[]> {
     const sockets = JSON.parse((await this.#operate(namespace, { rooms, except }, "fetch")) as string) as SocketInfo[];
     if (sockets.length === 0) return sockets;
+    // Data that is not valid UTF-8 is a list of numbers.
+    for (const socket of sockets as SocketInfo<unknown>[])
+      if (Array.isArray(socket.data)) socket.data = Buffer.from(socket.data);
     const nodes = [...new Set(sockets.map(({ server }) => server))].map((node) => native.shortName(node));
     const request: Batch = { commands: [], flush: false, fetch: { rooms, except, nodes } };
     const encoded = (await this.#askServer(batchRequestName(this.#application, namespace), request))?.reply;

@@ -1,6 +1,10 @@
 // Socket.IO emitter: sends to the sockets of all servers from a process that is not a server.
+import { checkCalls } from "../../arguments/check.js";
+import { EMITTER, EMITTER_CLASS } from "../../arguments/signatures.js";
 import { type HeadcountError, createError } from "../../errors.js";
 import type { Room, SocketInfo } from "../../game/rooms.js";
+import type { CallOptions } from "../../handles.js";
+import { isSignal, untilAborted } from "../../native/scope.js";
 import { readOptions, toPlain } from "../../option-values.js";
 import { encode, encodeForClients, toBuffer } from "../protocol/codec.js";
 import { EmitterConnection } from "./connection.js";
@@ -15,7 +19,7 @@ const RETRY_INTERVAL_MS = 200;
 /** The characters of a cluster key, without its padding. */
 const MIN_KEY_LENGTH = 43;
 
-export interface EmitterOptions {
+export interface EmitterOptions extends CallOptions {
   /**
    * Node addresses, as `host:port` or with a port range. The emitter uses the first node that responds, and fails over
    * to another if it dies.
@@ -96,6 +100,11 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
   readonly #connection: EmitterConnection;
   readonly #target: Target;
 
+  static {
+    checkCalls(this, EMITTER_CLASS);
+    checkCalls(this.prototype, EMITTER);
+  }
+
   private constructor(connection: EmitterConnection, target: Target) {
     this.#connection = connection;
     this.#target = target;
@@ -105,13 +114,18 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
   static async connect<Events extends object = AnyEvents, ServerEvents extends object = AnyEvents>(
     options: EmitterOptions,
   ): Promise<Emitter<Events, ServerEvents>> {
-    const given = toPlain(readOptions("Emitter.connect", (options as EmitterOptions | undefined) ?? {}));
+    const named = (options as EmitterOptions | undefined) ?? {};
+    const { signal, ...settings } = readOptions<Partial<EmitterOptions>>("Emitter.connect", named);
+    if (signal && !isSignal(signal))
+      throw createError("BADOPTION", "an emitter's option `signal` must be an AbortSignal");
+    signal?.throwIfAborted();
+    const given = toPlain(settings);
     const { nodes = [], cluster = "headcount", key, application, ...others } = given as Partial<EmitterOptions>;
     const [unknown] = Object.keys(others);
     if (unknown !== undefined)
       throw createError(
         "BADOPTION",
-        `an emitter has no option \`${unknown}\`; its options are nodes, cluster, key and application`,
+        `an emitter has no option \`${unknown}\`; its options are nodes, cluster, key, application and signal`,
       );
     const addresses = [nodes].flat();
     if (addresses.length === 0)
@@ -124,16 +138,21 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
     const startedAt = wallTime();
     for (;;) {
       try {
-        return new Emitter(await EmitterConnection.open({ cluster, key, addresses }, application), {
+        const opening = EmitterConnection.open({ cluster, key, addresses }, application).then((connection) => {
+          connection.signals.of(signal)?.add(() => connection.close());
+          return connection;
+        });
+        return new Emitter(await untilAborted(signal, opening), {
           namespace: "/",
           rooms: [],
           except: [],
           isVolatile: false,
         });
       } catch (error) {
+        signal?.throwIfAborted();
         if ((error as HeadcountError).code === "BADOPTION" || wallTime() - startedAt >= CONNECT_TIMEOUT_MS) throw error;
       }
-      await sleep(RETRY_INTERVAL_MS);
+      await untilAborted(signal, sleep(RETRY_INTERVAL_MS));
     }
   }
 
@@ -206,12 +225,14 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
     });
   }
 
+  socketsJoin(rooms: Room | Room[], options?: CallOptions): Promise<void>;
   socketsJoin(rooms: Room | Room[]): Promise<void> {
     return warnOnFailure(async () => {
       await this.#operate("join", rooms);
     });
   }
 
+  socketsLeave(rooms: Room | Room[], options?: CallOptions): Promise<void>;
   socketsLeave(rooms: Room | Room[]): Promise<void> {
     return warnOnFailure(async () => {
       await this.#operate("leave", rooms);
@@ -222,6 +243,7 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
    * Disconnects the selected sockets. If `close` is false, they leave only this namespace and their connections stay
    * open. Unlike in Socket.IO, the default is true.
    */
+  disconnectSockets(close?: boolean, options?: CallOptions): Promise<void>;
   disconnectSockets(close = true): Promise<void> {
     return warnOnFailure(async () => {
       const { namespace, rooms, except } = this.#target;
@@ -236,7 +258,8 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
    * room. It rejects with `UNKNOWN` if a Node.js server with one of them does not reply within 3 s.
    */
   // eslint-disable-next-line @typescript-eslint/no-explicit-any -- Socket.IO has the same default
-  async fetchSockets<Data = any>(): Promise<FetchedSocket<Data>[]> {
+  fetchSockets<Data = any>(options?: CallOptions): Promise<FetchedSocket<Data>[]>;
+  async fetchSockets<Data>(): Promise<FetchedSocket<Data>[]> {
     return (await this.#operate("fetch")) as FetchedSocket<Data>[];
   }
 
@@ -246,6 +269,10 @@ export class Emitter<Events extends object = AnyEvents, ServerEvents extends obj
    */
   close(): void {
     this.#connection.close();
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
   }
 
   #operate(operation: "join" | "leave" | "disconnect" | "fetch", args: Room | Room[] = []): Promise<unknown> {

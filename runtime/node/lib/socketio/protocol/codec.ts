@@ -1,6 +1,7 @@
 // Encoding of messages between servers: JSON, followed by any binary attachments.
 import { randomBytes } from "node:crypto";
 
+import { bytesOf } from "../../bytes.js";
 import { type NonJsonValue, findNonJson, isNonJson, restoreNonJson } from "./non-json.js";
 
 /** The JSON key of an attachment placeholder. It is random, so that user data cannot be mistaken for one. */
@@ -20,11 +21,6 @@ interface Header {
   value: unknown;
   /** `value` has the JSON form of these. */
   nonJson?: NonJsonValue[];
-}
-
-function bytesOf(value: unknown): Uint8Array | undefined {
-  if (value instanceof ArrayBuffer) return new Uint8Array(value);
-  return ArrayBuffer.isView(value) ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : undefined;
 }
 
 /** Encodes JSON values and binary data. */
@@ -58,6 +54,9 @@ function encodeWith(value: unknown, keepsNonJson: boolean): Encoded {
   // Replace binary values through their parent. Otherwise `Buffer.toJSON` first converts them to arrays of numbers.
   const text = JSON.stringify(value, (_, parent: unknown) => {
     if (typeof parent !== "object" || parent === null) return parent;
+    // These bytes are the result of a `toJSON`.
+    const own = bytesOf(parent);
+    if (own) return { [PLACEHOLDER_KEY]: attachments.push(own) - 1 };
     let copy: Record<string, unknown> | undefined;
     for (const [key, child] of Object.entries(parent)) {
       hasNonJson ||= keepsNonJson && isNonJson(child);
