@@ -6,7 +6,7 @@ export type { CallOptions, Ending, Handle } from "./handles.js";
 export { Leaderboard, type LeaderboardEntry, type LeaderboardOptions } from "./game/leaderboard.js";
 export { type Handler, type Member, Node, type NodeEvents, type NodeSource, type Told } from "./node.js";
 export { History, type HistoryMessage, type HistoryOptions, type HistorySubscribeOptions } from "./data/history.js";
-export { Lock, type LockOptions } from "./data/lock.js";
+export { Lock } from "./data/lock.js";
 export {
   type Found,
   type Matched,

@@ -14,7 +14,7 @@ import { fromJson, toJson } from "./native/json-arguments.js";
 import { native, modulePath } from "./native/index.js";
 import { readOptions, toPlain } from "./option-values.js";
 import { type NodeOptions, checkRedisOptions, environment, selectsRedis, toOptionError, toToml } from "./options.js";
-import { Lock, type LockOptions } from "./data/lock.js";
+import { Lock } from "./data/lock.js";
 import { Matchmaking } from "./game/matchmaking.js";
 import { Presence } from "./data/presence.js";
 import { failAtExit, stopWithProcess } from "./process-end.js";
@@ -307,9 +307,9 @@ export class Node extends EventEmitter<NodeEvents> {
 
   /**
    * Acquires a cluster-wide lock, waiting until it is available. Waiters on all nodes get it in the order of their calls.
-   * An abort of `signal` also releases the lock, so use `timeout` to limit only the wait.
+   * An abort of `signal` ends only the wait, because the work under a held lock may still be running.
    */
-  lock(name: string, options: LockOptions = {}): Promise<Lock> {
+  lock(name: string, options: CallOptions = {}): Promise<Lock> {
     return Lock.acquire(this.#id, this.#dispatcher, name, true, options) as Promise<Lock>;
   }
 

@@ -43,6 +43,7 @@ export const ending = kind("ignored", false)();
 
 const MAX_RECONNECT_WINDOW_MS = 600_000;
 const DAY_MS = 86_400_000;
+const LOCK_ADVICE = "a lock needs no expiry, because it ends with its node";
 
 const [key, topic, field, value] = [data, data, data, data];
 const [name, id, player] = [string, string, string];
@@ -83,11 +84,8 @@ export const NODE = {
     matchmaking: readSync({ kind: name }),
     leaderboard: write({ key: name, options: options({ lowestFirst: boolean, signal }) }),
     rooms: write({ namespace: name, options: options({ application: name, signal }) }),
-    lock: write(
-      { name, options: options({ timeout: milliseconds(1), signal }) },
-      { advice: "a lock needs no expiry, because it ends with its node, and `timeout` limits the wait for it" },
-    ),
-    tryLock: write({ name, cancel }, { advice: "a lock needs no expiry, because it ends with its node" }),
+    lock: write({ name, cancel }, { advice: `${LOCK_ADVICE}, and a signal limits the wait for it` }),
+    tryLock: write({ name, cancel }, { advice: LOCK_ADVICE }),
     serve: write({ name, handler, cancel }),
     ask: write({ node: name, name, value: anything, timeout }),
     askAll: write({ name, value: anything, timeout }),

@@ -99,8 +99,6 @@ const HANDLES = {
           .subscribe(listener, { after: node.presence.history(name).recent(1)[0]?.id, ...options }),
       (node, name) => node.presence.history(name).publish("1"),
     ),
-    lock: withCheck((node, name, options) => node.lock(name, options), isLocked),
-    tryLock: withCheck((node, name, options) => node.tryLock(name, options), isLocked),
     leaderboard: withCheck(
       (node, name, options) => node.leaderboard(name, options),
       (node, name, board) => succeeds(() => board.top(1)),
@@ -201,16 +199,19 @@ test("an abort ends the wait for a request's reply", async () => {
   await assert.rejects(shared.ask(shared.me().name, "slow", null, 600_000, { signal: controller.signal }), ABORTED);
 });
 
-test("a waiter gives up its turn for a lock at an abort or its timeout", CLUSTER_ONLY, async () => {
-  const [holder, waiter] = [new AbortController(), new AbortController()];
-  const lock = await shared.lock("turn", { signal: holder.signal });
-  const waiting = shared.lock("turn", { signal: waiter.signal });
-  await assert.rejects(shared.lock("turn", { timeout: 20 }), { code: "TRYAGAIN" });
-  waiter.abort();
-  await assert.rejects(waiting, ABORTED);
-  holder.abort();
-  await lock.lost;
-  assert.equal((await shared.lock("turn", { timeout: 600_000 })).isHeld, true);
+test("an abort ends the wait for a lock, but only a disposal releases it", CLUSTER_ONLY, async () => {
+  for (const call of ["lock", "tryLock"]) {
+    const [holder, waiter] = [new AbortController(), new AbortController()];
+    const lock = await shared[call](call, { signal: holder.signal });
+    assert.equal(listenersOf(holder.signal), 0);
+    const waiting = shared.lock(call, { signal: waiter.signal });
+    waiter.abort();
+    await assert.rejects(waiting, ABORTED);
+    holder.abort();
+    assert.deepEqual([await isLocked(shared, call), lock.isHeld], [true, true]);
+    lock[Symbol.dispose]();
+    assert.equal((await shared.lock(call)).isHeld, true);
+  }
 });
 
 test("a follower, an offer and a match end at an abort or a disposal", CLUSTER_ONLY, async () => {

@@ -45,7 +45,7 @@ rooms.to([friends]);
   using friends = await lobby.follow(["bob"], () => {});
   using subscription = await presence.raw().subscribe("bytes", (bytes) => bytes.readUInt8(), { signal });
   using session = presence.session({ signal });
-  using lock = await second.lock("job", { timeout: 1000, signal });
+  using lock = await second.lock("job", { signal });
   using board = await second.leaderboard("laps", { signal });
   using binary = (await second.rooms("/", { signal })).raw();
   using socket = binary.connect("alice", { packet: (bytes) => bytes.readUInt8(), signal });
