@@ -62,6 +62,9 @@ pub const DEFAULT_LISTEN: &str = "127.0.0.1:7946";
 /// the same on all nodes. Larger operations and messages are sent in parts.
 const MAX_FRAME_BYTES: usize = 8 << 20;
 
+/// A longer one would exceed the failure detector's limit for the interval between heartbeats.
+const MAX_DETECTION_TIME: Duration = Duration::from_secs(90);
+
 /// The settings of one node. [`Layers`] reads them from a file and the environment.
 ///
 /// # Examples
@@ -145,7 +148,7 @@ pub struct Config {
     /// Time between gossip rounds, 50 ms to 5 s; the same on all nodes. Default 200 ms.
     pub gossip_interval: Duration,
     /// The approximate time after which an unresponsive node is marked Down and its ephemeral
-    /// entries are hidden, 2 to 100 gossip intervals. Default 3 s.
+    /// entries are hidden, 2 to 100 gossip intervals and at most 90 s. Default 3 s.
     pub detection_time: Duration,
     /// The time after which a Down node is declared Gone and its ephemeral entries are removed, 1 s
     /// to 7 days. Default 10 min.
@@ -427,12 +430,14 @@ impl Config {
     /// thirds of the detection time, a value chosen by measurement.
     fn set_detection(&self, cluster: &mut ClusterConfig) -> Result<(), ConfigError> {
         let gossip = self.gossip_interval;
-        let (min, max) = (gossip * 2, gossip * 100);
+        let (min, max) = (gossip * 2, (gossip * 100).min(MAX_DETECTION_TIME));
         if self.detection_time < min || self.detection_time > max {
             return Err(ConfigError::bad_value(
                 "detection_time",
                 format!("{:?}", self.detection_time),
-                format!("{min:?} to {max:?}: 2 to 100 gossip intervals of {gossip:?}"),
+                format!(
+                    "{min:?} to {max:?}: 2 to 100 gossip intervals of {gossip:?}, and at most {MAX_DETECTION_TIME:?}"
+                ),
             ));
         }
         cluster.gossip_interval = gossip;
@@ -464,6 +469,18 @@ mod tests {
         assert_eq!(cluster.max_heartbeat_interval, Duration::from_secs(2));
         assert_eq!(cluster.read_timeout, Duration::from_secs(4));
         assert_eq!(cluster.heartbeat_interval, Duration::from_secs(1));
+    }
+
+    #[test]
+    fn a_long_detection_time_is_refused_with_its_own_value_and_limit() {
+        let with = |seconds| Config {
+            gossip_interval: Duration::from_secs(1),
+            detection_time: Duration::from_secs(seconds),
+            ..Config::default()
+        };
+        assert!(with(90).cluster_config().is_ok());
+        let message = with(91).cluster_config().unwrap_err().to_string();
+        assert!(message.contains("91s, but must be 2s to 90s"), "{message}");
     }
 
     #[test]
