@@ -188,6 +188,14 @@ impl State {
             self.events.push_back(StateEvent::Recovered { voters });
             self.consensus.recoveries += 1;
         }
+        let succession = self.succession(&self.participants(&status));
+        let consensus = &mut self.consensus;
+        if matches!(succession, Succession::LastLeader(_))
+            && consensus.sole_lease_in == consensus.led
+        {
+            // Nobody has led since this node, and nobody will before the first election.
+            consensus.sole_lease_in = Some((consensus.promised, FIRST_POSITION.term + 1));
+        }
         let snapshot = Snapshot {
             position: FIRST_POSITION,
             configuration: Configuration {

@@ -2,7 +2,8 @@
 //!
 //! A lease begins with a read that a quorum then confirms, so every later leader is elected after that
 //! moment. Followers promise nothing, because a closed link must start an election at once. Instead, a
-//! new leader waits for longer than a lease lasts, unless every other node has exited or follows it.
+//! new leader waits for longer than a lease lasts, unless every other node has exited or follows it,
+//! or it has only broken a tie.
 //!
 //! Time is measured both by the wall clock and by the uptime, which counts gossip rounds. The holder
 //! needs a lease that is valid by both, and a successor waits by both. A clock adjustment or a paused
@@ -139,6 +140,7 @@ impl State {
             let recent = recent.filter(|(_, at)| !at.is_older_than(TAKEOVER_DELAY, now));
             let mut others = (members.map(|(it, _)| *it)).chain(recent.map(|(it, _)| *it));
             elected_at.is_older_than(TAKEOVER_DELAY, now)
+                || self.consensus.sole_lease_in == Some(self.known_term())
                 || others.all(|it| follows(it) || self.has_exited(it))
         });
     }
@@ -156,6 +158,9 @@ impl State {
         is_awaited: bool,
         now: LeaseTime,
     ) {
+        if lease.elected_at.is_none() {
+            self.consensus.sole_lease_in = Some(self.known_term());
+        }
         self.confirm_lease(lease);
         (lease.demanded_at).take_if(|at| at.is_older_than(DEMAND_PERIOD, now));
         let is_fresh = (lease.confirmed).is_some_and(|it| it.began_at.is_within(RENEWAL_AGE, now));

@@ -83,6 +83,8 @@ pub(crate) struct Consensus {
     pub(super) machine: IpAddr,
     /// The last term in which this process was the leader.
     led: Option<(Generation, u64)>,
+    /// The term in which no other node can have a [lease], if this process leads it.
+    sole_lease_in: Option<(Generation, u64)>,
     pub(super) has_had_leader: bool,
     /// The status that the peers were last sent.
     announced: Option<Status>,
@@ -114,6 +116,7 @@ impl Consensus {
             losses: Losses::default(),
             machine: Ipv4Addr::LOCALHOST.into(),
             led: None,
+            sole_lease_in: None,
             has_had_leader: false,
             announced: None,
             routes: BTreeMap::new(),

@@ -234,6 +234,15 @@ fn a_new_leader_waits_for_the_lease_of_its_predecessor_unless_that_has_exited() 
 }
 
 #[test]
+fn a_leader_that_breaks_a_tie_waits_for_no_lease() {
+    let mut table = Table::new(2);
+    table.world.mark_down(1);
+    let mut ann = table.ask(0, "ann", 1);
+    table.world.run_rounds(1);
+    assert_eq!(ann.answer(), Some(true));
+}
+
+#[test]
 fn a_new_leader_waits_for_the_sessions_of_each_node_that_is_up() {
     let mut table = Table::new(5);
     table.world.cut(1, 4);
