@@ -325,11 +325,11 @@ impl<'a> Cluster<'a> {
     }
 
     /// Makes all servers call at once, and waits for the replies. Returns when they were made.
-    pub(super) fn probe(&mut self) -> Range<Duration> {
+    pub(super) fn probe(&mut self, head_start: Duration) -> Range<Duration> {
         let began = self.world.now();
         send(Beat::Probe);
         self.next_beat = began + BEAT_INTERVAL;
-        self.run_for(PROBE_TIME);
+        self.run_for(head_start + PROBE_TIME);
         began..began + BEAT_INTERVAL
     }
 

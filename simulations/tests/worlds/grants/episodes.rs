@@ -230,7 +230,8 @@ impl Operator<'_> {
             (!probe.has_success(&nodes)).then(|| format!("{one:?} | {other:?}"))
         });
         if has_bridge {
-            self.await_service(&nodes, "a voter that reaches all nodes does not serve them");
+            let rule = "a voter that reaches all nodes does not serve them";
+            self.await_probe(rule, |probe| probe.failure_of_leader(&nodes));
         }
         self.run_until(end);
         self.cluster.heal();

@@ -5,7 +5,7 @@
 //! | nodes leave or restart | calls continue |
 //! | nodes are killed | the survivors continue within a second, unless they are fewer than half of the voters and there are disks |
 //! | a partition, a pause, a power loss, or a kill behind a proxy | the side with most voters, or the leader's half, continues within five seconds |
-//! | some links break, but a voter still reaches all nodes | all nodes continue |
+//! | some links break, but a voter still reaches all nodes | all nodes continue, except in calling actors |
 //!
 //! Any other side fails at once. The checker does not ask which nodes vote: it requires only what holds
 //! for every choice that the cluster may have made.
@@ -28,6 +28,10 @@ pub(super) const EVENTUALLY: Duration = Duration::from_secs(20);
 
 /// How long the calls of a probe may take, which is several round trips and syncs.
 pub(super) const PROBE_TIME: Duration = Duration::from_millis(400);
+
+/// How much earlier a probe begins if there are disks. Their latency is injected, and with it a
+/// healthy cluster can need more than [`PROBE_TIME`] to save an actor. The deadline stays the same.
+pub(super) const DISK_HEAD_START: Duration = Duration::from_millis(400);
 
 const MAX_VOTERS: usize = 5;
 
@@ -121,13 +125,29 @@ pub(super) fn quorum(nodes: &Placement) -> usize {
 }
 
 impl Probe<'_> {
-    /// Why a side does not count as serving: a call has not succeeded, or nobody there has the lock.
-    pub(super) fn failure(&self, side: &[Machine]) -> Option<String> {
+    /// Why a side does not count as serving: a call has not succeeded, or the lock has no holder there.
+    /// The `others` may hold it too, such as nodes that are joining.
+    pub(super) fn failure(&self, side: &[Machine], others: &[Machine]) -> Option<String> {
+        self.failure_of(&PROBED, side, &[side, others].concat())
+    }
+
+    /// The same without the actor, whose callers need a link to its host.
+    pub(super) fn failure_of_leader(&self, side: &[Machine]) -> Option<String> {
+        self.failure_of(&[Operation::Count, Operation::Sit], side, side)
+    }
+
+    fn failure_of(
+        &self,
+        operations: &[Operation],
+        side: &[Machine],
+        holders: &[Machine],
+    ) -> Option<String> {
         let mut holds = self.history.holds.iter();
-        let last_hold = holds
-            .rfind(|it| it.resource == Resource::Lock(QUEUED_LOCK) && side.contains(&it.machine));
+        let last_hold = holds.rfind(|it| {
+            it.resource == Resource::Lock(QUEUED_LOCK) && holders.contains(&it.machine)
+        });
         let has_lock = last_hold.is_some_and(|it| it.until >= self.period.start);
-        let mut calls = side.iter().flat_map(|it| PROBED.map(|call| (*it, call)));
+        let mut calls = (side.iter()).flat_map(|it| operations.iter().map(|call| (*it, *call)));
         let failed = calls.find_map(|(machine, operation)| match self.call(machine, operation) {
             Some(call) => call.success().is_none().then(|| format!("{call:?}")),
             None => Some(format!("{machine} is not ready")),

@@ -10,7 +10,7 @@ use super::callers::{self, SEATS, TABLE};
 use super::cluster::{Cluster, TICK};
 use super::faults::SEAT_CHECK_TIME;
 use super::history::{Machine, Resource, Violation};
-use super::liveness::{AFTER_EXIT, EVENTUALLY, Expectation, Probe};
+use super::liveness::{AFTER_EXIT, DISK_HEAD_START, EVENTUALLY, Expectation, Probe};
 use super::plan::{MAX_NODES, Plan};
 use super::safety;
 
@@ -65,8 +65,11 @@ impl Operator<'_> {
         time: Duration,
         sides: &[(&[Machine], Expectation)],
     ) -> Vec<Machine> {
-        self.cluster.run_for(time);
-        let period = self.cluster.probe();
+        let head_start = DISK_HEAD_START * u32::from(self.cluster.plan.has_disks);
+        self.cluster.run_for(time.saturating_sub(head_start));
+        let period = self.cluster.probe(head_start);
+        let mut others = self.cluster.started();
+        others.retain(|it| sides.iter().all(|(side, _)| !side.contains(it)));
         let history = Rc::clone(&self.cluster.history);
         let history = &*history.borrow();
         let probe = Probe { history, period };
@@ -82,7 +85,7 @@ impl Operator<'_> {
                     let rule = "a side without a majority does not fail at once";
                     self.report(rule, format!("{call:?}"));
                 }
-            } else if let Some(failure) = probe.failure(side) {
+            } else if let Some(failure) = probe.failure(side, &others) {
                 let rule = if time == AFTER_EXIT {
                     "calls do not resume within a second"
                 } else {
@@ -140,7 +143,7 @@ impl Operator<'_> {
     }
 
     pub(super) fn await_service(&mut self, side: &[Machine], rule: &'static str) -> bool {
-        self.await_probe(rule, |probe| probe.failure(side))
+        self.await_probe(rule, |probe| probe.failure(side, &[]))
     }
 
     /// Probes until there is no `failure`. Returns `false`, and reports the last one, at the timeout.
@@ -151,7 +154,7 @@ impl Operator<'_> {
     ) -> bool {
         let deadline = self.cluster.world.now() + EVENTUALLY;
         loop {
-            let period = self.cluster.probe();
+            let period = self.cluster.probe(Duration::ZERO);
             let history = self.cluster.history.borrow();
             let failure = failure(&Probe {
                 history: &history,
