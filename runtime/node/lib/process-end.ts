@@ -20,6 +20,8 @@ interface Stoppable {
 
 const running = new Set<Stoppable>();
 
+const shutdowns = new Set<Promise<unknown>>();
+
 /** The signals that have lost a listener in this tick. A `once` listener is removed just before it is called. */
 const justHandled = new Set<NodeJS.Signals>();
 
@@ -29,6 +31,13 @@ export function stopWithProcess(node: Stoppable): () => void {
   return () => {
     if (running.delete(node) && running.size === 0) stopListening();
   };
+}
+
+/** Makes the nodes leave, instead of only flushing, if the process exits before this shutdown has finished. */
+export function leaveIfExitInterrupts(shutdown: Promise<unknown>): void {
+  shutdowns.add(shutdown);
+  const forget = (): boolean => shutdowns.delete(shutdown);
+  shutdown.then(forget, forget);
 }
 
 /** Turns a successful exit into a failure. Colyseus passes its own code to `process.exit`. */
@@ -50,8 +59,9 @@ function stopListening(): void {
   for (const signal of SIGNALS) process.off(signal, leaveClustersOnSignal);
 }
 
-function onExit(): void {
-  for (const node of running) node.flush();
+function onExit(code: number): void {
+  if (shutdowns.size === 0) for (const node of running) node.flush();
+  else if (Array.from(running, leave).includes("DATALOST") && code === 0) process.exitCode = 1;
   writeLog();
 }
 

@@ -7,7 +7,7 @@ import { performance as realPerformance } from "node:perf_hooks";
 import timers from "node:timers";
 import promises from "node:timers/promises";
 
-export const { setTimeout, clearTimeout, setInterval, clearInterval, setImmediate } = timers;
+export const { setTimeout, clearTimeout, setInterval, clearInterval, setImmediate, clearImmediate } = timers;
 export const { setTimeout: sleep, setImmediate: nextTurn } = promises;
 export const performance: { now(): number; nodeTiming: { idleTime: number } } = realPerformance;
 export const nextTick: (callback: (...args: never[]) => void) => void = process.nextTick.bind(process);

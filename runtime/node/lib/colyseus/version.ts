@@ -5,6 +5,7 @@ import fs from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
 
+import { createError } from "../errors.js";
 import { warn } from "./warnings.js";
 
 /** Earlier releases of 0.15 count rooms in a way that keeps a crashed process listed. */
@@ -42,24 +43,27 @@ function readVersion(): string | undefined {
   return undefined;
 }
 
-function warnOnce(message: string): void {
-  if (!hasWarned) warn(message);
+/** Refuses a version that is known not to work. A newer one than those tested may well work, so it only warns. */
+export function checkVersion(): void {
+  if (installed === undefined || SUPPORTED.pattern.test(installed)) return;
+  const problem = `headcount supports @colyseus/core ${SUPPORTED.text}, but ${installed} is installed`;
+  if (/^0\.(\d|1[0-5])\./.test(installed)) throw createError("BADOPTION", `${problem}; upgrade Colyseus`);
+  if (!hasWarned) warn(`${problem}; matchmaking may fail, so install a supported version, or upgrade headcount`);
   hasWarned = true;
 }
 
-export function warnIfUnsupported(): void {
-  if (installed === undefined || SUPPORTED.pattern.test(installed)) return;
-  warnOnce(
-    `headcount supports @colyseus/core ${SUPPORTED.text}, but ${installed} is installed; matchmaking may fail, so install a supported version, or upgrade headcount`,
-  );
-}
-
 /** For calls that only Colyseus 0.16 and older make. */
-export function warnUnlessLegacy(): void {
+export function requireLegacy(): void {
   if (isLegacyColyseus) return;
   const found =
     installed === undefined ? "@colyseus/core is not installed" : `the installed @colyseus/core is ${installed}`;
-  warnOnce(
-    `the server runs Colyseus 0.16 or older, but ${found}, so headcount cannot adapt to it; install the server's version of @colyseus/core next to headcount`,
+  throw createError(
+    "BADOPTION",
+    `the server runs Colyseus 0.16 or older, but ${found}, so headcount cannot adapt to it; install the server's version of @colyseus/core next to headcount, even if a bundle contains it`,
   );
+}
+
+/** For a call that Colyseus 0.16 and older make at their start. A game on a later version may make it too. */
+export function requireInstalled(): void {
+  if (installed === undefined) requireLegacy();
 }

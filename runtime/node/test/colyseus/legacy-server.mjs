@@ -64,7 +64,7 @@ const commands = {
     const found = await Promise.all(
       [1, 2].map(async () => {
         await setImmediate();
-        const open = await driver.findOne({ roomId, locked: false });
+        const open = await driver.findOne({ name: "burst", locked: false });
         await room.updateOne({ $set: { locked: true } });
         return open !== undefined;
       }),

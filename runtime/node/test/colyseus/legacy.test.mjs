@@ -4,6 +4,7 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import fs from "node:fs";
+import os from "node:os";
 import path from "node:path";
 import { after, before, describe, test } from "node:test";
 import { fileURLToPath, pathToFileURL } from "node:url";
@@ -30,8 +31,8 @@ after(() => {
 });
 
 /** Makes a project with headcount and these aliased packages under their real names, where headcount reads the version. */
-function makeProject(aliases) {
-  const project = fs.mkdtempSync(path.join(root, "colyseus-legacy-"));
+function makeProject(aliases, parent = root) {
+  const project = fs.mkdtempSync(path.join(parent, "colyseus-legacy-"));
   projects.push(project);
   const copy = (from, to) =>
     fs.cpSync(path.join(root, from), path.join(project, to), {
@@ -48,10 +49,10 @@ function makeProject(aliases) {
 }
 
 /** Runs code that has a `presence` in a project, and returns its standard error. */
-async function stderrOf(project, code) {
+async function stderrOf(project, code, options = { listen: "127.0.0.1:0" }) {
   const script = `
     const { HeadcountDriver, HeadcountPresence } = require("headcount/colyseus");
-    const presence = new HeadcountPresence({ listen: "127.0.0.1:0" });
+    const presence = new HeadcountPresence(${JSON.stringify(options)});
     presence.node.then(async () => { ${code} });`;
   return (await promisify(execFile)(process.execPath, ["-e", script], { cwd: project, timeout: HUNG_MS })).stderr;
 }
@@ -107,6 +108,7 @@ for (const [version, schema] of [
     test("a request that exceeds the size limit of keys does not end the process", async () => {
       await assert.rejects(client(a).joinOrCreate(LONG), /not defined/);
       if (version === "0.15") return assert.match((await a.ask("warnings")).join(), /could not increment c:x/);
+      await assert.rejects(a.ask("presence", "brpop", `l:own:${LONG}`, 1));
       assert.equal(await a.ask("presence", "brpop", `l:game:map:${LONG}`, 1), null);
       assert.equal(await a.ask("presence", "hincrbyex", "ch:game", LONG.repeat(20), 1, 600), 1);
       assert.equal(await a.ask("presence", "hincrby", "ch:game", LONG.repeat(20), -1), 0);
@@ -180,34 +182,54 @@ for (const [version, schema] of [
       assert.notEqual(await join("sea"), desert);
     });
 
-    test("a process warns if it exits before its node has left", async () => {
-      assert.match(await stderrOf(project, "presence.shutdown(); process.exit();"), /need `server.onShutdown/);
-      // Development mode starts with this call.
-      assert.equal(
-        await stderrOf(
-          project,
-          `await presence.hget("processhistory", undefined); await presence.shutdown(); process.exit();`,
-        ),
-        "",
-      );
+    test("the node leaves, although the process exits without waiting for it", async (t) => {
+      const voter = await startVoter(t);
+      const states = [];
+      voter.on("member", ({ state }) => states.push(state));
+      const options = { ...NODE_OPTIONS, ...ONE_VOTER, seeds: [voter.me().address] };
+      // The second exit interrupts a leave that has begun.
+      for (const exit of ["process.exit()", "setImmediate(process.exit)"]) {
+        states.length = 0;
+        // Development mode starts with this call.
+        const code = `await presence.hget("processhistory", undefined); presence.shutdown(); ${exit};`;
+        assert.doesNotMatch(await stderrOf(project, code, options), /Warning/);
+        await until(() => states.at(-1), "gone");
+        assert.ok(!states.includes("down"));
+      }
+    });
+
+    test("conditions ignore the metadata, and match a missing field with undefined", async () => {
+      const code = `
+        const driver = new HeadcountDriver(presence);
+        await driver.createInstance({ name: "game", roomId: "room", metadata: { map: "sea" } }).save();
+        for (const map of ["sea", undefined]) console.error((await driver.find({ map })).length);
+        await driver.shutdown();`;
+      assert.equal(await stderrOf(project, code), "0\n1\n");
     });
   });
 }
 
-test("a version that is not supported, or not the installed one, is named in a warning", TIMEOUT, async () => {
+test("a version that is too old, or not the installed one, is refused, and a newer one warns", TIMEOUT, async () => {
   const project = makeProject({});
   const core = path.join(project, "node_modules/@colyseus/core");
   fs.mkdirSync(core, { recursive: true });
   fs.writeFileSync(path.join(core, "index.js"), "");
-  for (const [version, expected] of [
-    ["0.15.10", /supports @colyseus\/core 0.15.14 to 0.18, but 0.15.10 is installed/],
-    ["0.19.0", /but 0.19.0 is installed/],
-    ["0.17.0", /runs Colyseus 0.16 or older, but the installed @colyseus\/core is 0.17.0/],
-  ]) {
+  const runWith = (version, code = "") => {
     fs.writeFileSync(path.join(core, "package.json"), JSON.stringify({ version }));
-    assert.match(
-      await stderrOf(project, "new HeadcountDriver(presence).createInstance(); await presence.shutdown();"),
-      expected,
-    );
-  }
+    return stderrOf(project, `${code}; await presence.shutdown();`);
+  };
+  await assert.rejects(runWith("0.15.10"), /supports @colyseus\/core 0.15.14 to 0.18, but 0.15.10 is installed/);
+  assert.match(await runWith("0.19.0"), /but 0.19.0 is installed/);
+  await assert.rejects(
+    runWith("0.17.0", "new HeadcountDriver(presence).createInstance()"),
+    /runs Colyseus 0.16 or older, but the installed @colyseus\/core is 0.17.0/,
+  );
+});
+
+test("a bundled Colyseus 0.16 that is not installed is refused when it starts listening", TIMEOUT, async () => {
+  const project = makeProject({}, os.tmpdir());
+  await assert.rejects(
+    stderrOf(project, `await presence.sadd("colyseus:nodes", "address"); await presence.shutdown();`),
+    /@colyseus\/core is not installed/,
+  );
 });

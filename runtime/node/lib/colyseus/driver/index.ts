@@ -6,12 +6,20 @@ import type { Presence } from "../../data/presence.js";
 import { claim, claimKey } from "./claim.js";
 import { LegacyListing } from "./legacy-listing.js";
 import { type IndexEntry, ListingIndex } from "./listing-index.js";
-import { type Listing, type ListingUpdate, ROOMS_KEY, applyUpdate, parseListing, serializeListing } from "./listing.js";
+import {
+  type Listing,
+  type ListingUpdate,
+  ROOMS_KEY,
+  applyUpdate,
+  keyOf,
+  parseListing,
+  serializeListing,
+} from "./listing.js";
 import { LobbyNotifier } from "./lobby.js";
 import { type Conditions, type SortOptions, type SortableQuery, comparator, matcher } from "./query.js";
 import { FailoverRetry, isRetryable } from "../presence/retry.js";
 import type { SharedState } from "../presence/shared.js";
-import { isColyseus15, isLegacyColyseus, warnUnlessLegacy } from "../version.js";
+import { isColyseus15, isLegacyColyseus, requireLegacy } from "../version.js";
 import { warn, warnRarely } from "../warnings.js";
 import { clearInterval, clearTimeout, nextTurn, setInterval, setTimeout, sleep } from "../../timers.js";
 
@@ -67,6 +75,7 @@ interface Handles {
  *
  * - A killed process's rooms leave the listings and lobbies within a second, without a cleanup by another process.
  *   Those of a paused process are listed again within a second after it resumes.
+ * - An unlimited room's `maxClients` is `Infinity`, as with `LocalDriver`, instead of `null`.
  * - A matchmaking request uses an index in memory, instead of parsing all listings.
  * - Concurrent `joinOrCreate` calls create one room, so that friends who join together meet. They are counted with an
  *   atomic counter. If the leader stalls, `joinOrCreate` waits about 3 s (`detectionTime`) for the next one before it
@@ -79,7 +88,7 @@ interface Handles {
  * - If you bundle Colyseus, also install `@colyseus/core`, from which headcount reads the version.
  * - A listing returned by a query cannot be saved. Let its room make the change, through `matchMaker.remoteRoomCall`.
  * - As with Redis, clients' listings omit the `filterBy` options. With 0.15, a burst of players can create extra rooms.
- * - Keys that start with `c:` (0.15), `l:` (0.16) or `ch:` are reserved for matchmaking.
+ * - With 0.15, clients choose the names of the counters that start with `c:`, so give your own another prefix.
  */
 export class HeadcountDriver {
   readonly #provider: NodeProvider;
@@ -136,13 +145,12 @@ export class HeadcountDriver {
     return (await this.#open()).index;
   }
 
-  async #readOne(roomId: string): Promise<Listing | undefined> {
-    const entry = (await this.#open()).index.read(roomId);
-    return entry && parseListing(entry.text);
+  async #read(roomId: string): Promise<IndexEntry | undefined> {
+    return (await this.#open()).index.read(roomId);
   }
 
   async has(roomId: string): Promise<boolean> {
-    return (await this.#open()).presence.hexists(ROOMS_KEY, roomId);
+    return (await this.#open()).presence.hexists(ROOMS_KEY, keyOf(roomId));
   }
 
   /** Returns the matching listings. Each caller parses its own copy from the text, because it may mutate the rooms. */
@@ -151,7 +159,7 @@ export class HeadcountDriver {
     const { roomId } = conditions;
     const matches = matcher(conditions);
     const found = [];
-    for (const entry of typeof roomId === "string" ? [index.read(roomId)] : await index.candidates(conditions))
+    for (const entry of roomId !== undefined ? [index.read(roomId)] : await index.candidates(conditions))
       if (entry && matches(entry.room)) found.push(entry);
     return found;
   }
@@ -169,7 +177,10 @@ export class HeadcountDriver {
   }
 
   findOne<Room>(conditions: Conditions, sortOptions?: SortOptions): SortableQuery<Room> {
-    const found = isColyseus15 ? this.#waitForBatch().then(() => this.#find(conditions)) : this.#find(conditions);
+    const { name, locked, private: isPrivate } = conditions;
+    if (typeof name === "string" && locked === false && isPrivate === false) this.#provider.shared?.roomTypes.add(name);
+    const find = (): Promise<IndexEntry[]> => this.#findCandidates(conditions);
+    const found = isColyseus15 ? this.#waitForBatch().then(find) : find();
     const failure = this.#failureOf(conditions);
     const first = found.then(async (entries) => {
       const room = await this.#choose(entries, conditions, sortOptions ?? {});
@@ -186,9 +197,16 @@ export class HeadcountDriver {
     return query;
   }
 
+  /** As with `RedisDriver`, an id finds its room whatever its type and the other conditions are. */
+  #findCandidates(conditions: Conditions): Promise<IndexEntry[]> {
+    const { roomId } = conditions;
+    if (roomId === undefined) return this.#find(conditions);
+    return this.#read(roomId).then((entry) => (entry ? [entry] : []));
+  }
+
   /** The failure of the step before this lookup. Colyseus cannot handle it there, so the lookup reports it. */
   #failureOf({ roomId, name }: Conditions): { error: unknown } | undefined {
-    if (roomId !== undefined) return this.#failedClaims.get(roomId);
+    if (roomId !== undefined) return this.#failedClaims.get(keyOf(roomId));
     return name === undefined ? undefined : this.#provider.shared?.requestCounter.failureOf(name);
   }
 
@@ -204,7 +222,7 @@ export class HeadcountDriver {
     const compare = comparator(sortOptions);
     let first: IndexEntry | undefined;
     const isSkipped = ({ durable, roomId }: Listing): boolean =>
-      durable === true && roomId !== conditions.roomId && this.durableRooms?.isUnavailable(roomId) === true;
+      durable === true && conditions.roomId === undefined && this.durableRooms?.isUnavailable(roomId) === true;
     for (const entry of entries)
       if ((!first || compare(entry.room, first.room) < 0) && !isSkipped(entry.room)) first = entry;
     if (first?.room.durable) await this.durableRooms?.whileMoving(first.room.roomId);
@@ -218,13 +236,18 @@ export class HeadcountDriver {
 
   /** Makes the listing of a new room, for Colyseus 0.15 and 0.16. The room is listed when they call its `save`. */
   createInstance(fields: Partial<Listing> = {}): LegacyListing {
-    warnUnlessLegacy();
+    requireLegacy();
     return new LegacyListing(this, fields, "new");
   }
 
   async findByIds(roomIds: string[]): Promise<Map<string, Listing>> {
-    const rooms = await Promise.all(roomIds.map(async (roomId) => [roomId, await this.#readOne(roomId)] as const));
-    return new Map(rooms.filter((found): found is [string, Listing] => found[1] !== undefined));
+    const rooms = new Map<string, Listing>();
+    const { index } = await this.#open();
+    for (const roomId of roomIds) {
+      const entry = index.read(roomId);
+      if (entry) rooms.set(roomId, parseListing(entry.text));
+    }
+    return rooms;
   }
 
   /**
@@ -233,7 +256,7 @@ export class HeadcountDriver {
    */
   async insert(room: Listing): Promise<boolean> {
     if (room.durable && this.durableRooms) return this.durableRooms.record(room);
-    const { roomId } = room;
+    const roomId = keyOf(room.roomId);
     if (this.#rooms.has(roomId)) return false;
     this.#rooms.set(roomId, room);
     this.#unlisted.add(room);
@@ -270,7 +293,7 @@ export class HeadcountDriver {
   }
 
   async #addListing(room: Listing): Promise<void> {
-    const { roomId } = room;
+    const roomId = keyOf(room.roomId);
     this.#unlisted.delete(room);
     this.#rooms.set(roomId, room);
     this.#checkTimer ??= setInterval(() => void this.#restoreListings(), CHECK_INTERVAL_MS).unref();
@@ -298,7 +321,7 @@ export class HeadcountDriver {
 
   async #write(room: Listing, isNew: boolean): Promise<boolean> {
     const { index, presence } = await this.#open();
-    const { roomId } = room;
+    const roomId = keyOf(room.roomId);
     if (this.#unlisted.has(room) || this.durableRooms?.mayList(room) === false) return false;
     const text = serializeListing(room);
     const writer = room.durable ? presence : presence.owned();
@@ -356,7 +379,8 @@ export class HeadcountDriver {
     return this.persist(room);
   }
 
-  async remove(roomId: string): Promise<boolean> {
+  async remove(id: string): Promise<boolean> {
+    const roomId = keyOf(id);
     const room = this.#rooms.get(roomId);
     if (room) this.#unlisted.add(room);
     this.#rooms.delete(roomId);

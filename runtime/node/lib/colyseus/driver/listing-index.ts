@@ -6,7 +6,7 @@ import { EventEmitter } from "node:events";
 import type { HeadcountError } from "../../errors.js";
 import { fastPaths } from "../../native/index.js";
 import type { Ending, Presence } from "../../data/presence.js";
-import { type Listing, ROOMS_KEY, parseListing } from "./listing.js";
+import { type Listing, ROOMS_KEY, keyOf, parseListing } from "./listing.js";
 import { type Conditions, field } from "./query.js";
 import { warn } from "../warnings.js";
 import { sleep } from "../../timers.js";
@@ -64,13 +64,14 @@ export class ListingIndex extends EventEmitter<IndexEvents> {
 
   /** Returns a listing as of the last watch event. */
   peek(roomId: string): Listing | undefined {
-    return this.#entries.get(roomId)?.room;
+    return this.#entries.get(keyOf(roomId))?.room;
   }
 
   /** Reads a listing from the node, and updates the index with it. */
   read(roomId: string): IndexEntry | undefined {
-    this.#store(roomId, fastPaths.hget(this.#presence.handle, ROOMS_KEY, roomId));
-    return this.#entries.get(roomId);
+    const key = keyOf(roomId);
+    this.#store(key, fastPaths.hget(this.#presence.handle, ROOMS_KEY, key));
+    return this.#entries.get(key);
   }
 
   /**

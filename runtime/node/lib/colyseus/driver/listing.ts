@@ -1,4 +1,5 @@
 // Room listings and their serialization. They are stored as JSON in a hash.
+import { toName } from "../presence/arguments.js";
 
 /** The hash that lists all rooms. Its fields are ephemeral, so a process's rooms are removed with it. */
 export const ROOMS_KEY = "headcount:colyseus:rooms";
@@ -19,6 +20,12 @@ export interface Listing {
   /** Whether the room outlives its process. Its listing is then not ephemeral, and names the room's latest process. */
   durable?: boolean;
 }
+
+/**
+ * Returns a room's field in the hash. Whatever the types say, games use numbers as ids, which Redis converts to text.
+ * The listing itself keeps the number.
+ */
+export const keyOf = (roomId: unknown): string => toName(roomId);
 
 export interface ListingUpdate {
   $set?: Partial<Listing>;
@@ -48,6 +55,7 @@ export function parseListing(text: string): Listing {
     // Defaults for the fields that matchmaking filters on. Only a room not created by Colyseus can lack them.
     locked: false,
     private: false,
+    unlisted: false,
     ...rest,
     maxClients: maxClients ?? Infinity,
     ...(createdAt === undefined ? {} : { createdAt: new Date(createdAt) }),

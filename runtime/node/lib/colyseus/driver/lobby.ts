@@ -4,7 +4,7 @@
 import { fastPaths } from "../../native/index.js";
 import type { Presence } from "../../data/presence.js";
 import type { ListingIndex } from "./listing-index.js";
-import type { Listing } from "./listing.js";
+import { type Listing, keyOf } from "./listing.js";
 import { PROCESSES_KEY } from "../presence/shared.js";
 import { LOBBY_TOPIC, type Topics } from "../presence/topics.js";
 import { performance, setImmediate, setTimeout } from "../../timers.js";
@@ -44,7 +44,8 @@ export class LobbyNotifier {
     this.#index.on("changed", (room) => this.#onChanged(room));
     this.#index.on("removed", (room) => this.#onRemoved(room));
     this.#index.on("added", (room) => {
-      if (this.#removed.delete(room.roomId) && !room.private && !room.unlisted) this.#notify(room.roomId, true);
+      const roomId = keyOf(room.roomId);
+      if (this.#removed.delete(roomId) && !room.private && !room.unlisted) this.#notify(roomId, true);
     });
     this.#topics.lobby.on("message", (message) => this.#onMessage(message));
     this.#topics.lobby.on("gap", () => {
@@ -55,7 +56,7 @@ export class LobbyNotifier {
 
   #onChanged(room: Listing): void {
     if (room.unlisted || !this.#topics.has(LOBBY_TOPIC)) return;
-    this.#unannounced.set(room.roomId, room);
+    this.#unannounced.set(keyOf(room.roomId), room);
     dropOldest(this.#unannounced, MAX_UNANNOUNCED_ROOMS);
     if (performance.now() < this.#repairUntil) this.#scheduleRepair();
   }
@@ -64,9 +65,9 @@ export class LobbyNotifier {
     if (unlisted || !this.#topics.has(LOBBY_TOPIC)) return;
     const isProcessRunning = fastPaths.hget(this.#presence.handle, PROCESSES_KEY, processId) !== null;
     if (isProcessRunning) return;
-    this.#removed.add(roomId);
+    this.#removed.add(keyOf(roomId));
     dropOldest(this.#removed, MAX_REMEMBERED_ROOMS);
-    this.#notify(roomId, false);
+    this.#notify(keyOf(roomId), false);
   }
 
   #onMessage(message: unknown): void {

@@ -1,5 +1,9 @@
-// Filtering and sorting of room listings. A room's own fields take precedence over its metadata.
+// Filtering and sorting of room listings, by the rules of `RedisDriver`.
+//
+// Since Colyseus 0.17, a name refers to the room's own field, or else to its metadata, and no condition matches a room
+// that has neither. Earlier versions ignore the metadata, and take a missing field for `undefined`.
 import type { Listing } from "./listing.js";
+import { isLegacyColyseus } from "../version.js";
 
 export type Conditions = Partial<Listing> & Record<string, unknown>;
 
@@ -10,10 +14,15 @@ export interface SortableQuery<Room> extends Promise<Room> {
   sort(options: SortOptions): SortableQuery<Room>;
 }
 
+/** The value of a field that a room lacks. */
+const ABSENT = isLegacyColyseus ? undefined : Symbol("absent");
+
+/** Returns the value that a condition on this field must have. */
 export function field(room: Listing, name: string): unknown {
-  if (Object.hasOwn(room, name)) return room[name as keyof Listing];
-  const metadata = room.metadata as Record<string, unknown> | undefined;
-  return metadata && Object.hasOwn(metadata, name) ? metadata[name] : undefined;
+  // Colyseus gives every listing its `metadata`, which JSON omits while it is undefined.
+  if (Object.hasOwn(room, name) || name === "metadata") return room[name as keyof Listing];
+  const metadata = isLegacyColyseus ? undefined : (room.metadata as Record<string, unknown> | undefined);
+  return metadata && Object.hasOwn(metadata, name) ? metadata[name] : ABSENT;
 }
 
 export function matcher(conditions: Conditions): (room: Listing) => boolean {
@@ -27,9 +36,10 @@ export function comparator(options: SortOptions): (a: Listing, b: Listing) => nu
   );
   return (a, b) => {
     for (const [name, direction] of fields) {
-      const [left, right] = [field(a, name) as number, field(b, name) as number];
-      if (left > right) return direction;
-      if (left < right) return -direction;
+      const [left, right] = [field(a, name), field(b, name)];
+      if (left === ABSENT || right === ABSENT) continue;
+      if ((left as number) > (right as number)) return direction;
+      if ((left as number) < (right as number)) return -direction;
     }
     return 0;
   };

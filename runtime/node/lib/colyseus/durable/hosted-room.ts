@@ -153,6 +153,8 @@ export class HostedRoom implements RoomListener, Supervised {
     await this.#owner.starting(this).catch(failRequest);
     const resumeTimers = suspendTimers(room);
     await this.#supervisor.run(() => onCreate(options));
+    // A game may choose a number, but claims and snapshots have text, which a restored room would get.
+    if (typeof room.roomId === "number") room.roomId = String(room.roomId);
     this.#losses.created(snapshot?.createdWith);
     if (snapshot) await this.#restore(snapshot);
     resumeTimers();

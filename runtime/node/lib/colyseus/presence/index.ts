@@ -3,12 +3,12 @@ import { EventEmitter } from "node:events";
 
 import { fastPaths } from "../../native/index.js";
 import type { Node, NodeSource } from "../../node.js";
+import { leaveIfExitInterrupts } from "../../process-end.js";
 import { type Value, toData, toDataList, toName, toNumber } from "./arguments.js";
-import { warnIfExitInterrupts } from "./early-exit.js";
 import { isReplyTopic } from "./ipc.js";
 import { PROCESSES_KEY, SharedState } from "./shared.js";
 import type { Callback } from "./topics.js";
-import { isColyseus15, isLegacyColyseus, warnIfUnsupported } from "../version.js";
+import { isColyseus15, isLegacyColyseus, checkVersion, requireInstalled } from "../version.js";
 
 export type { Value } from "./arguments.js";
 
@@ -16,16 +16,9 @@ export type { Value } from "./arguments.js";
 const isPerProcessKey = (key: unknown): boolean =>
   key === PROCESSES_KEY || (typeof key === "string" && key.startsWith("colyseus:user-rooms:"));
 
-/** Whether Colyseus uses this key to count concurrent requests for the same room. */
-const isRequestCountKey = (key: unknown): boolean => typeof key === "string" && key.startsWith("ch:");
-
-/** The same for Colyseus 0.15, whose counts are not fields of a hash. */
+/** Whether Colyseus 0.15 may count concurrent requests under this key. It does so for any name that a client sends. */
 const isLegacyRequestCountKey = (key: unknown): boolean =>
   isColyseus15 && typeof key === "string" && key.startsWith("c:");
-
-/** Whether this is the list on which early releases of Colyseus 0.16 wait for the room that another request creates. */
-const isNewRoomListKey = (key: unknown): boolean =>
-  isLegacyColyseus && !isColyseus15 && typeof key === "string" && key.startsWith("l:");
 
 /** The set in which Colyseus 0.15 and 0.16 list their processes for a proxy. Its members are ephemeral. */
 const ADDRESSES_KEY = "colyseus:nodes";
@@ -54,6 +47,7 @@ const ADDRESSES_KEY = "colyseus:nodes";
  *   spreads the array into further arguments.
  * - A failed `set`, `setex`, `expire`, `del` or `sadd` rejects, instead of resolving with the error.
  * - A failed `hincrbyex` rejects and changes nothing, instead of applying one of its halves.
+ * - A topic with the form of Colyseus' replies, `ipc:` and nine letters or digits, is sent to every process.
  * - `shutdown` rejects a blocked `brpop` with `CLOSED`.
  *
  * ## Colyseus' own messages
@@ -87,7 +81,7 @@ export class HeadcountPresence {
    * it yourself with `server.onShutdown(() => node.leave())`.
    */
   constructor(source: NodeSource = {}) {
-    warnIfUnsupported();
+    checkVersion();
     this.subscriptions.setMaxListeners(0);
     this.shared = new SharedState(source, this.subscriptions);
     this.node = this.shared.node;
@@ -171,6 +165,7 @@ export class HeadcountPresence {
 
   sadd(key: string, value: Value | Value[]): Promise<number> {
     const name = toData(key);
+    if (key === ADDRESSES_KEY) requireInstalled();
     const isOwned = isLegacyColyseus && key === ADDRESSES_KEY;
     if (isOwned || Array.isArray(value)) {
       const members = toDataList([value]);
@@ -224,7 +219,8 @@ export class HeadcountPresence {
   }
 
   hincrby(key: string, field: string, by: number): Promise<number> {
-    if (isLegacyColyseus && isRequestCountKey(key)) return this.shared.requestCounter.add(key, toName(field), by);
+    if (isLegacyColyseus && this.shared.roomTypes.isCountKey(key))
+      return this.shared.requestCounter.add(key, toName(field), by);
     const name = toData(key);
     const fieldName = toData(field);
     return this.shared.run("hincrby", name, (presence) =>
@@ -233,7 +229,9 @@ export class HeadcountPresence {
   }
 
   hincrbyex(key: string, field: string, by: number, seconds: number): Promise<number> {
-    if (isRequestCountKey(key)) return this.shared.requestCounter.add(key, toName(field), by, seconds);
+    const { requestCounter, roomTypes } = this.shared;
+    if (!requestCounter.canFailRequests) roomTypes.addIfCounted(key, field, by, seconds);
+    if (roomTypes.isCountKey(key)) return requestCounter.add(key, toName(field), by, seconds);
     const [name, fieldName] = [toData(key), toData(field)];
     return this.shared.run("hincrbyex", name, (presence) =>
       presence.atomic().hincrbyex(name, fieldName, toNumber(by), toNumber(seconds)),
@@ -317,8 +315,8 @@ export class HeadcountPresence {
     const keys = toDataList(args);
     const seconds = toNumber(keys.pop());
     const popping = this.shared.run("brpop", keys[0], (presence) => presence.brpop(keys, seconds));
-    // Colyseus awaits this where nothing could catch the error. After a timeout, it looks for a room again.
-    return isNewRoomListKey(args[0]) ? popping.catch(() => null) : popping;
+    // Colyseus 0.16 awaits this where nothing could catch the error. After a timeout, it looks for a room again.
+    return isLegacyColyseus && this.shared.roomTypes.isNewRoomList(args[0]) ? popping.catch(() => null) : popping;
   }
 
   setMaxListeners(number: number): void {
@@ -328,12 +326,11 @@ export class HeadcountPresence {
   /**
    * Ends all subscriptions. If this presence started its node, the node leaves gracefully, so that this process's
    * ephemeral entries are removed everywhere immediately.
-   *
-   * Colyseus 0.15 and 0.16 exit without awaiting this, so they need `server.onShutdown(() => presence.shutdown())`.
    */
   shutdown(): Promise<void> {
     const stopping = this.shared.warnOnFailure(["shutdown"], this.shared.shutdown());
-    if (isLegacyColyseus) warnIfExitInterrupts(stopping);
+    // Colyseus 0.15 and 0.16 exit without awaiting this.
+    if (isLegacyColyseus) leaveIfExitInterrupts(stopping);
     return stopping;
   }
 }

@@ -4,21 +4,17 @@
 /** The timeout reply for an unanswered request. Colyseus would time out by itself after two seconds. */
 export const TIMEOUT_REPLY = JSON.stringify([1, "ipc_timeout"]);
 
-/** Whether this is a reply topic, for which Colyseus has its own timeout. */
-export const isReplyTopic = (topic: string): boolean => topic.startsWith("ipc:");
+/** Whether this has the form of a reply topic. Every version of Colyseus generates ids of nine characters. */
+export const isReplyTopic = (topic: string): boolean => /^ipc:[\w-]{9}$/.test(topic);
+
+/** Matches every reply topic, and a few others. */
+export const REPLY_TOPIC_PATTERN = "ipc:?????????";
 
 export const replyTopicOf = (requestId: string): string => `ipc:${requestId}`;
 
 /** Returns the id of a message that has the shape of a request. */
 export const requestIdOf = (data: unknown): string | undefined =>
   Array.isArray(data) && typeof data[1] === "string" ? data[1] : undefined;
-
-/**
- * Whether Colyseus subscribes to requests or to a reply. The topic alone does not tell, because an application may use
- * `p:ann` or `ipc:broadcast`. Both callbacks name `IpcProtocol.SUCCESS`, of which a minifier keeps the property.
- */
-export const isIpcSubscription = (topic: string, callback: Function): boolean =>
-  /^(p:|\$|ipc:[\w-]{9}$)/.test(topic) && callback.toString().includes(".SUCCESS");
 
 /** How long to wait for a new room, which is listed shortly before it subscribes to requests. */
 const NEW_ROOM_TIMEOUT_MS = 200; // ms
@@ -49,6 +45,3 @@ export const processTopicOf = (processId: string): string => `p:${processId}`;
 
 /** Returns the room that receives its requests on this topic. */
 export const roomIdOf = (topic: string): string | undefined => (topic.startsWith("$") ? topic.slice(1) : undefined);
-
-/** Whether this is a topic on which players wait, for about a second, for the room that another request creates. */
-export const isNewRoomTopic = (topic: string): boolean => /^concurrent:[^:]*:/.test(topic);

@@ -6,6 +6,7 @@ import type { Node, NodeSource } from "../../node.js";
 import type { Data, Presence } from "../../data/presence.js";
 import { resolveReloadedNode } from "./hot-reload.js";
 import { RequestCounter } from "./request-counter.js";
+import { RoomTypes } from "./room-types.js";
 import { Topics } from "./topics.js";
 import { warn, warnRarely } from "../warnings.js";
 
@@ -26,6 +27,7 @@ export class SharedState {
   readonly node: Promise<Node>;
   readonly topics: Topics;
   readonly requestCounter: RequestCounter;
+  readonly roomTypes = new RoomTypes();
   readonly events = new EventEmitter<{ processId: [processId: string]; shutdown: [] }>();
   /** Resolves when the connections that this process forwards have closed at its shutdown. */
   draining: Promise<void> | undefined;
@@ -41,7 +43,7 @@ export class SharedState {
     const { node, ownsNode } = resolveReloadedNode(source);
     this.#ownsNode = ownsNode;
     this.node = this.#open(node);
-    this.topics = new Topics(callbacks, (command) => this.#whenReady(command));
+    this.topics = new Topics(callbacks, (command) => this.#whenReady(command), this);
     this.requestCounter = new RequestCounter((increment) =>
       this.#whenReady((presence) => increment(presence.atomic())),
     );

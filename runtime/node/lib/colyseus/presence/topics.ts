@@ -4,20 +4,12 @@ import { EventEmitter } from "node:events";
 import { invokeCallback } from "../../native/dispatcher.js";
 import { fastPaths } from "../../native/index.js";
 import { type StartedStream, warnOfGap } from "../../native/streams.js";
-import {
-  TIMEOUT_REPLY,
-  isIpcSubscription,
-  isNewRoomTopic,
-  isReplyTopic,
-  policyOf,
-  replyTopicOf,
-  requestIdOf,
-  roomIdOf,
-} from "./ipc.js";
+import { TIMEOUT_REPLY, isReplyTopic, policyOf, processTopicOf, roomIdOf } from "./ipc.js";
 import { Replies } from "./replies.js";
 import { Requests, type RoomLocation } from "./requests.js";
+import type { RoomTypes } from "./room-types.js";
 import type { WhenReady } from "./shared.js";
-import { warn, warnRarely } from "../warnings.js";
+import { warnRarely } from "../warnings.js";
 import { setImmediate, wallTime } from "../../timers.js";
 
 /** Colyseus' lobby topic. Its messages are `roomId,1` for a removed room and `roomId,0` for a new or changed one. */
@@ -61,8 +53,16 @@ export interface RoomDirectory {
   replicationOf(roomId: string): Promise<void> | undefined;
 }
 
+/** What the presence knows about Colyseus in this process. */
+interface Matchmaker {
+  readonly processId: string | undefined;
+  readonly roomTypes: RoomTypes;
+}
+
 /** As with `RedisPresence`, a function becomes an empty message, of which subscribers warn. */
 const encode = (data: unknown): string => JSON.stringify(data === undefined ? false : data) || "";
+
+const ignore = (): void => undefined;
 
 export class Topics {
   /** Lets the driver repair the lobbies after a gap. */
@@ -73,15 +73,20 @@ export class Topics {
   readonly #whenReady: WhenReady;
   /** Active and pending subscriptions. */
   readonly #subscriptions = new Map<string, Subscription>();
-  /** The topics on which Colyseus waits for requests or for a reply. */
-  readonly #ipcTopics = new Set<string>();
+  readonly #matchmaker: Matchmaker;
   readonly #requests: Requests;
   readonly #replies: Replies;
 
-  constructor(callbacks: EventEmitter, whenReady: WhenReady) {
+  constructor(callbacks: EventEmitter, whenReady: WhenReady, matchmaker: Matchmaker) {
     this.#callbacks = callbacks;
     this.#whenReady = whenReady;
-    this.#replies = new Replies(whenReady, (topic, message) => this.#deliver(topic, message));
+    this.#matchmaker = matchmaker;
+    this.#replies = new Replies(whenReady, {
+      deliver: (topic, message) => this.#deliver(topic, message),
+      // If this fails, the node has stopped.
+      onOrdinary: (topic) => void this.#listen(topic).catch(() => undefined),
+      onGap: (topic) => this.#reportGap(topic, undefined),
+    });
     this.#requests = new Requests({
       isWaiting: (replyTopic) => this.has(replyTopic),
       fail: (replyTopic) => this.#deliver(replyTopic, TIMEOUT_REPLY),
@@ -92,54 +97,29 @@ export class Topics {
   async add(topic: string, callback: Callback): Promise<void> {
     this.#callbacks.on(topic, callback);
     if (topic.startsWith(GAP_PREFIX)) return;
-    const isIpc = isIpcSubscription(topic, callback);
-    if (isIpc) {
-      this.#ipcTopics.add(topic);
-      this.#replies.open();
-    }
-    if (isIpc && isReplyTopic(topic)) return this.#expectReply(topic);
     try {
-      await this.#listen(topic, isIpc || topic === LOBBY_TOPIC || isNewRoomTopic(topic));
+      await (isReplyTopic(topic) ? this.#replies.expect(topic) : this.#listen(topic));
     } catch (error) {
       this.remove(topic, callback);
       throw error;
     }
-    const roomId = isIpc ? roomIdOf(topic) : undefined;
+    const roomId = roomIdOf(topic);
     if (roomId !== undefined) await this.rooms?.replicationOf(roomId);
   }
 
-  /**
-   * Waits only for this node, because requests would overtake each other while they wait for the others. The responder
-   * learns of the subscription before it receives the request.
-   */
-  #expectReply(topic: string): void | Promise<void> {
-    const listen = (isInternal: boolean): void =>
-      void this.#listen(topic, isInternal).catch((error: unknown) => {
-        if (this.has(topic)) warn(`presence.subscribe("${topic}") failed`, error);
-      });
-    // While the shared subscription is pending or full, a reply has one of its own.
-    if (this.#replies.canExpect) {
-      this.#replies.expect(topic, () => {
-        this.#ipcTopics.delete(topic);
-        listen(false);
-      });
-    } else {
-      listen(true);
-    }
-    return this.#whenReady(() => undefined);
-  }
-
-  /** A player waits for Colyseus' internal subscriptions, so those do not wait for a paused process. */
-  #listen(topic: string, isInternal: boolean): Promise<unknown> {
+  #listen(topic: string): Promise<unknown> {
     const existing = this.#subscriptions.get(topic);
     if (existing) return existing.active;
+    // A player waits for the subscriptions of rooms, lobbies and new rooms, so those wait less for a paused process.
+    const isInternal = roomIdOf(topic) !== undefined || this.#matchmaker.roomTypes.isNewRoomTopic(topic);
+    // `Replies` delivers such a topic. Its own subscription only makes `channels` list it.
+    const isSilent = isReplyTopic(topic);
+    const receive = isSilent ? ignore : (message: string): void => this.#deliver(topic, message);
+    const gap = isSilent ? ignore : (missed: number | undefined): void => this.#reportGap(topic, missed);
     const subscription = {} as Subscription;
     subscription.active = Promise.resolve(
       this.#whenReady((presence) => {
-        subscription.stream = presence.startSubscription(topic, (message) => this.#deliver(topic, message), {
-          isInternal,
-          gap: (missed) => this.#reportGap(topic, missed),
-        });
+        subscription.stream = presence.startSubscription(topic, receive, { isInternal, gap });
         return subscription.stream.active;
       }),
     );
@@ -169,17 +149,24 @@ export class Topics {
       return;
     }
     // After a pause, a call can reach a durable room that has moved. It would succeed here, and its effect would be lost.
-    const roomId = this.#ipcTopics.has(topic) ? roomIdOf(topic) : undefined;
+    const roomId = roomIdOf(topic);
     if (roomId === undefined || !this.rooms?.isSuperseded(roomId)) this.deliverLocally(topic, data);
   }
 
   #reportGap(topic: string, missed: number | undefined): void {
     const isRepaired = topic === LOBBY_TOPIC && this.lobby.emit("gap");
-    // A caller whose request or reply is lost gets a timeout, and a player who waits for a new room looks for it again.
-    const hasTimeout = this.#ipcTopics.has(topic) || isNewRoomTopic(topic);
     if (this.has(gapTopic(topic))) this.deliverLocally(gapTopic(topic), { topic, missed } satisfies Gap);
-    else if (!isRepaired && !(hasTimeout && missed === undefined))
+    else if (!isRepaired && !(missed === undefined && this.#hasTimeout(topic)))
       warnOfGap("subscription", topic, missed, "subscribe to its gapTopic");
+  }
+
+  /** A caller whose request is lost gets a timeout, and a player who waits for a new room looks for it again. */
+  #hasTimeout(topic: string): boolean {
+    const roomId = topic === LOBBY_TOPIC ? undefined : roomIdOf(topic);
+    // With another driver, any such topic may be a room's.
+    if (roomId !== undefined) return !this.rooms || this.rooms.listingOf(roomId) !== undefined;
+    const { processId, roomTypes } = this.#matchmaker;
+    return (processId !== undefined && topic === processTopicOf(processId)) || roomTypes.isNewRoomTopic(topic);
   }
 
   /** Whether this process has a callback for the topic. */
@@ -194,13 +181,13 @@ export class Topics {
 
   /** The data is encoded at once, because the caller may change it. */
   publish(topic: string, data: unknown): void | Promise<void> {
-    const id = requestIdOf(data);
-    if (id !== undefined && this.#ipcTopics.has(replyTopicOf(id))) {
+    const addressed = this.#replies.address(data);
+    if (addressed) {
       const request = {
-        message: encode(this.#replies.address(data)),
-        replyTopic: replyTopicOf(id),
+        message: encode(addressed.request),
+        replyTopic: addressed.replyTopic,
         madeAt: wallTime(),
-        ...policyOf(topic, data as unknown[]),
+        ...policyOf(topic, addressed.request),
       };
       return this.#whenReady(({ handle }) => this.#requests.send(handle, topic, request));
     }
@@ -217,7 +204,6 @@ export class Topics {
 
   #unsubscribe(topic: string): void {
     this.#replies.forget(topic);
-    this.#ipcTopics.delete(topic);
     const subscription = this.#subscriptions.get(topic);
     this.#subscriptions.delete(topic);
     // If the node does not start, the subscription reports that to its callers.
@@ -229,6 +215,5 @@ export class Topics {
     this.#callbacks.removeAllListeners();
     this.#replies.close();
     for (const topic of this.#subscriptions.keys()) this.#unsubscribe(topic);
-    this.#ipcTopics.clear();
   }
 }

@@ -160,7 +160,7 @@ test("queries agree with a scan of all rooms, on more fields than are indexed", 
       Array.from({ length: 1 + (step % 2) }, () => [pick(names), pick(values.slice(0, -1))]),
     );
     const expected = [...rooms].filter(([, metadata]) =>
-      Object.entries(conditions).every(([name, value]) => metadata[name] === value),
+      Object.entries(conditions).every(([name, value]) => value !== undefined && metadata[name] === value),
     );
     assert.deepEqual(
       (await driver.query(conditions)).map(({ roomId }) => roomId).sort(),

@@ -4,7 +4,7 @@ import { after, test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 
 import { requestFromIPC, subscribeIPC } from "@colyseus/core";
-import { HeadcountPresence } from "headcount/colyseus";
+import { HeadcountPresence, gapTopic } from "headcount/colyseus";
 
 import { NODE_OPTIONS, startNode } from "../../harness/nodes.mjs";
 import { COLYSEUS_CORES, HUNG_MS, TIMEOUT, pause, start, stopAll, until } from "../../harness/processes.mjs";
@@ -75,15 +75,49 @@ test("an application's own ipc: topics are ordinary ones", TIMEOUT, async () => 
   await until(() => received, ["hello"]);
   await caller.publish("ipc:broadcast", ["like a request", "broadcast", []]);
   await until(() => received[1], ["like a request", "broadcast", []]);
+  await caller.unsubscribe("ipc:broadcast");
 });
 
-test("a subscription that only looks like that of a reply receives its messages", TIMEOUT, async () => {
-  const IpcProtocol = { SUCCESS: 0 };
-  let isSuccess;
-  await caller.subscribe("ipc:lookalike", (code) => (isSuccess = code === IpcProtocol.SUCCESS));
-  await until(() => responder.channels("ipc:lookalike"), ["ipc:lookalike"]);
-  await responder.publish("ipc:lookalike", IpcProtocol.SUCCESS);
-  await until(() => isSuccess);
+test("a topic that only looks like that of a reply misses no message, and repeats none", TIMEOUT, async () => {
+  const received = [];
+  for (let index = 100; index < 150; index++) {
+    const topic = `ipc:player${index}`;
+    await caller.subscribe(topic, (message) => received.push(message));
+    await responder.publish(topic, index);
+    await until(() => received.at(-1), index);
+  }
+  await caller.subscribe("ipc:a.b.c.d.e", (message) => received.push(message));
+  for (const topic of ["ipc:a.b.c.d.e", "ipc:player100"]) {
+    await responder.publish(topic, topic);
+    await until(() => received.at(-1), topic);
+  }
+  assert.equal(received.length, 52);
+  for (const topic of await caller.channels("ipc:*")) await caller.unsubscribe(topic);
+});
+
+test("requests do not depend on the source text of Colyseus' callbacks", TIMEOUT, async () => {
+  // A bound function has none.
+  const bundled = Object.create(caller, {
+    subscribe: { value: (topic, callback) => caller.subscribe(topic, callback.bind()) },
+  });
+  await serve("$bundled", () => responder.channels("ipc:*"));
+  await until(() => call("$bundled", 0, bundled), []);
+  await assert.rejects(requestFromIPC(bundled, "$missing", "echo", [], 2 * TIMEOUT.timeout), {
+    message: "ipc_timeout",
+  });
+});
+
+test("a topic that looks like that of a reply is told of a gap", TIMEOUT, async (t) => {
+  const node = await startNode(PATIENT);
+  t.after(() => node.kill());
+  const crashing = await startNode(PATIENT, [node]);
+  const presence = new HeadcountPresence(node);
+  const gaps = [];
+  await presence.subscribe(gapTopic("ipc:broadcast"), ({ topic }) => gaps.push(topic));
+  await presence.subscribe("ipc:broadcast", () => {});
+  await until(() => crashing.presence.channels("ipc:*"), ["ipc:broadcast"]);
+  crashing.kill();
+  await until(() => gaps[0], "ipc:broadcast");
 });
 
 test(
@@ -97,7 +131,7 @@ test(
     await pause(child);
     const confirmed = [];
     await Promise.all(
-      ["chat", "p:ann", "$shop", "ipc:own-topic", "$lobby"].map((topic) =>
+      ["chat", "p:ann", "concurrent:own:topic", "ipc:own", "$lobby"].map((topic) =>
         caller.subscribe(topic, () => {}).then(() => confirmed.push(topic)),
       ),
     );

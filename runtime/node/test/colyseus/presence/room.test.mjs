@@ -121,6 +121,24 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     await matchMaker.getLocalRoomById(first).disconnect();
   });
 
+  test(`${version}: a game's own keys that start with ch: are ordinary keys`, async () => {
+    await presence.set("ch:1", "not a hash");
+    await assert.rejects(presence.hincrbyex("ch:1", "map:desert", 1, 1), { code: "WRONGTYPE" });
+    const field = "x".repeat(4_097);
+    await presence.hincrbyex("ch:2", field, 1, 600);
+    assert.deepEqual(await presence.hgetall("ch:2"), { [field]: "1" });
+  });
+
+  test(`${version}: a room whose id is a number is found by both forms, and removed`, async () => {
+    const room = await createRoom(function () {
+      this.roomId = 1234;
+    });
+    for (const id of [1234, "1234"]) assert.equal((await matchMaker.joinById(id)).roomId, 1234);
+    assert.equal((await matchMaker.query({})).length, 1);
+    await room.disconnect();
+    await until(() => matchMaker.query({}), []);
+  });
+
   test(`${version}: a room that locks itself in onCreate is listed as locked`, async () => {
     for (const lock of [(room) => room.lock(), (room) => void room.lock()]) {
       const room = await createRoom(async function () {
@@ -194,3 +212,17 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     await presence.unsubscribe("$late");
   });
 }
+
+test("with another driver, only Colyseus' own increments are those of matchmaking", async (t) => {
+  const presence = new HeadcountPresence(NODE_OPTIONS);
+  t.after(() => presence.shutdown());
+  await presence.set("ch:1", "not a hash");
+  for (const args of [
+    ["ann", 1, 1],
+    ["user:1", 1, 60],
+    ["user:1", 5, 1],
+  ])
+    await assert.rejects(presence.hincrbyex("ch:1", ...args), { code: "WRONGTYPE" });
+  // Colyseus could not catch the error for a filter of this length.
+  assert.equal(await presence.hincrbyex("ch:game", `map:${LONG}`, 1, 1), 1);
+});

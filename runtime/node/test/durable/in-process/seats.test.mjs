@@ -163,3 +163,16 @@ test(
     assert.deepEqual([await hoursAfterMove(Shared), await hoursAfterMove(Paused)], [1, 0]);
   },
 );
+
+test("a room that chooses a number as its id has it as text, also after a move", async () => {
+  const room = await create(
+    class extends Room {
+      autoDispose = false;
+      onCreate() {
+        this.roomId = 1234;
+      }
+    },
+  );
+  assert.deepEqual([room.roomId, (await moveRoom(room)).roomId], ["1234", "1234"]);
+  assert.equal((await matchMaker.joinById(1234)).roomId, "1234");
+});
