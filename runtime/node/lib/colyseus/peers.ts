@@ -5,6 +5,9 @@ import { type HeadcountError, createError } from "../errors.js";
 
 type Peer = "@colyseus/core" | "@colyseus/schema";
 
+export const INSTALL_PEERS =
+  "install @colyseus/core and @colyseus/schema where the server runs, and mark them as external in a bundler";
+
 const load = createRequire(__filename);
 
 /** Returns a package's main file. A linked headcount has no peers of its own, so the application's directory is searched too. */
@@ -12,10 +15,7 @@ export function resolvePeer(name: Peer): string {
   try {
     return load.resolve(name, { paths: [__dirname, process.cwd()] });
   } catch {
-    throw createError(
-      "BADOPTION",
-      `headcount could not find ${name}; install @colyseus/core and @colyseus/schema where the server runs`,
-    );
+    throw createError("BADOPTION", `headcount could not find ${name}; ${INSTALL_PEERS}`);
   }
 }
 

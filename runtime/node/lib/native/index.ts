@@ -1,5 +1,5 @@
 // Loads the native module for this platform and declares its interface. The functions are documented in `src/`.
-import { nativeModulePath, platform } from "../platform.js";
+import { explainLoadFailure, nativeModulePath, platform } from "../platform.js";
 
 /** A key or a value. Numbers are stored as text. */
 export type Data = string | number | Uint8Array;
@@ -265,8 +265,16 @@ export interface Native {
 
 /** The path of the native module. A node cannot be used with the module of another installation of the package. */
 export const modulePath = nativeModulePath(platform());
-// eslint-disable-next-line @typescript-eslint/no-require-imports -- only `require` loads such modules
-export const native = require(modulePath) as Native;
+export const native = load();
 /** The index of this copy of the code in its thread, starting at 0. */
 export const copyIndex = native.begin();
 export const fastPaths = native.commonest();
+
+function load(): Native {
+  try {
+    // eslint-disable-next-line @typescript-eslint/no-require-imports -- only `require` loads such modules
+    return require(modulePath) as Native;
+  } catch (error) {
+    throw explainLoadFailure(error);
+  }
+}

@@ -1,4 +1,5 @@
 import "../bundle-check.js";
+import "./peer-check.js";
 
 export { createAdapter, type HeadcountAdapter } from "./adapter.js";
 export { Emitter, type EmitterOptions, type FetchedSocket } from "./emitter/index.js";

@@ -2,10 +2,8 @@
 //
 // A restored room has what `onCreate` builds, plus its snapshot. So it would lose each field that has changed since
 // `onCreate`, and each timer, loop or handler that began later, unless the snapshot or the room's hooks deal with it.
-import path from "node:path";
-import { fileURLToPath } from "node:url";
-
 import { warn } from "../warnings.js";
+import { type CallSite, findCallSite } from "./call-site.js";
 import { isPlainData, isUnsynchronizedObject } from "./snapshot/fields.js";
 import { NOTHING, fingerprint } from "./fingerprint.js";
 import type { GameClass } from "./game-class.js";
@@ -24,11 +22,6 @@ const MAX_EXAMINED_CALLS = 100;
 
 /** How many names are reported for each room name. Those of handlers and topics may contain ids. */
 const MAX_REPORTED_NAMES = 100;
-
-/** Enough to get past the frames of Node's timers. */
-const STACK_FRAMES = 10;
-
-const PACKAGE_DIRECTORY = path.resolve(__dirname, "../..") + path.sep;
 
 /** The documented properties of a client. Those that begin with `_` or `~` are Colyseus' too. */
 const CLIENT_PROPERTIES = new Set([
@@ -70,14 +63,6 @@ const REMEDIES = {
 };
 
 type LossKind = keyof typeof REMEDIES;
-
-/** Where the game has called an API. */
-interface CallSite {
-  /** The calling function, unless it is anonymous. */
-  caller: string | undefined;
-  /** The file's name and the line. */
-  place: string;
-}
 
 export interface LossOptions {
   gameClass: GameClass;
@@ -256,23 +241,4 @@ export class LossDetector {
       `the durable room "${this.#room.roomName}" loses these at a deploy or a crash:\n${lines.join("")}  To accept a loss, list its name in the option \`ignore\` of durable.`,
     );
   }
-}
-
-/** Returns nothing if a library has made the call, such as Colyseus for a seat's timeout. */
-function findCallSite(api: Callback): CallSite | undefined {
-  const trace: { stack?: unknown } = {};
-  const limit = Error.stackTraceLimit;
-  Error.stackTraceLimit = STACK_FRAMES;
-  Error.captureStackTrace(trace, api);
-  Error.stackTraceLimit = limit;
-  for (const frame of String(trace.stack).split("\n")) {
-    const [, caller, location, line = ""] =
-      /^\s*at (?:async |new )?(?:(\S+).*? \()?(.+?):(\d+):\d+\)?$/.exec(frame) ?? [];
-    if (location === undefined || location.startsWith("node:")) continue;
-    const file = location.startsWith("file:") ? fileURLToPath(location) : location;
-    if (file.startsWith(PACKAGE_DIRECTORY) || file.includes(`${path.sep}node_modules${path.sep}`)) return undefined;
-    const name = caller?.split(".").at(-1);
-    return { caller: name === "<anonymous>" ? undefined : name, place: `${path.basename(file)}:${line}` };
-  }
-  return undefined;
 }

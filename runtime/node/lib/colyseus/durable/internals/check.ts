@@ -6,7 +6,8 @@ import fs from "node:fs";
 import path from "node:path";
 
 import { createError } from "../../../errors.js";
-import { loadPeer, peerVersion, resolvePeer, unsupportedBuild } from "../../peers.js";
+import { INSTALL_PEERS, loadPeer, peerVersion, resolvePeer, unsupportedBuild } from "../../peers.js";
+import { findCallSite } from "../call-site.js";
 import {
   CLIENT,
   CLOSE,
@@ -91,8 +92,10 @@ export function checkLibraries(roomClass: unknown): string {
     throw createError("BADOPTION", "the first argument of durable must be a class that extends the Room of Colyseus");
   const version = peerVersion("@colyseus/core");
   if (!checkedRoomClasses.has(base)) {
+    const core = classChain(base).at(-1) as new () => Room;
+    refuseBundled(core);
     checkSchema();
-    checkCore(classChain(base).at(-1) as new () => Room, version.startsWith("0.17.") ? "none" : "own");
+    checkCore(core, version.startsWith("0.17.") ? "none" : "own");
   }
   checkedRoomClasses.add(base);
   return version;
@@ -128,6 +131,20 @@ export function checkMatchMaker(matchMaker: object): void {
     "devMode",
   ]);
   checkSource(peer, "matchmaker/Lobby", [`"${LOBBY_TOPIC}"`, ",1`"]);
+}
+
+/**
+ * In a bundle, Colyseus' timers look like the game's, and its schema classes are not the installed ones, with which a
+ * room is restored. The stack of a call from a room's method shows where its code is.
+ */
+function refuseBundled(roomClass: new () => Room): void {
+  const room = new roomClass() as Room & { hasReachedMaxClients(): boolean };
+  const { clients } = room;
+  const get = (): unknown => {
+    if (!findCallSite(get)) return clients;
+    throw createError("BADOPTION", `durable rooms cannot run on a bundled Colyseus; ${INSTALL_PEERS}`);
+  };
+  Object.defineProperty(room, "clients", { get }).hasReachedMaxClients();
 }
 
 /** `since18` is the check for the members that Colyseus 0.18 has added. */
