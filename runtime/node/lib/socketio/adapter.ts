@@ -274,7 +274,7 @@ export class HeadcountAdapter extends ClusterAdapter {
         connectionStateRecovery.maxDisconnectionDuration ?? 120_000,
         pingInterval + pingTimeout,
       );
-      if (shared.settings.redisEmitters) this.#recoveryGuard = new RecoveryGuard(this);
+      if (shared.settings.redisEmitters !== false) this.#recoveryGuard = new RecoveryGuard(this, shared.settings);
     }
     this.#reconciliation = new Reconciliation(this.#sessions?.packets, this.#servers, (servers) =>
       this.#sendTo(servers, { type: "lost", data: {} }),

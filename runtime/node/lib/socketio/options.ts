@@ -1,4 +1,4 @@
-// The adapter's options, and guidance for those of socket.io-redis.
+// The adapter's options, and guidance for those of the Redis adapters.
 import { createError } from "../errors.js";
 import type { NodeSource } from "../node.js";
 import { readOptions } from "../option-values.js";
@@ -36,8 +36,9 @@ export interface AdapterOptions {
    */
   closeDelay?: number;
   /**
-   * Delivers the packets that `socket.io-emitter`, `@socket.io/redis-emitter` and their ports publish at any node's Redis
-   * port. Set it on every server. If it is unset, the first such packet logs a warning; `false` silences that.
+   * Whether to deliver the packets that `socket.io-emitter`, `@socket.io/redis-emitter` and their ports publish at any
+   * node's Redis port. By default they are delivered, and the rules below for gaps and recovery apply from the first
+   * packet that any server receives, until 30 days after the last. With `true`, they apply from the start.
    *
    * Events can have namespaces, rooms and binary data. The emitter itself turns the arguments of `serverSideEmit` into
    * JSON. Every server receives every packet as a topic message, and delivers it to its own clients, so a stalled
@@ -76,7 +77,12 @@ const REPLACEMENTS = new Map(
     "host port path url uri socket pubClient subClient": USE_SEEDS,
     dataClient: "every node knows the rooms' members; read them with `fetchSockets` or `allSockets`",
     "password auth_pass user username tls": "authenticate and encrypt with the node's option `keys`",
-    "db database channelPrefix": "separate applications with the option `key`",
+    "db database channelPrefix streamName sessionKeyPrefix": "separate applications with the option `key`",
+    maxLen: "how long packets are kept follows Socket.IO's own option `connectionStateRecovery`",
+    "streamCount readCount blockTimeInMs useShardedPubSub":
+      "servers send their packets directly to each other; remove it",
+    onlyPlaintext: "binary data needs no option; remove it",
+    "heartbeatInterval heartbeatTimeout": "the node detects failed servers, within its option `detectionTime`",
     subscriptionMode: "use the option `toMembersOnly`",
     parser:
       "servers exchange JSON values, dates and binary data; set a parser for clients with Socket.IO's own option `parser`",

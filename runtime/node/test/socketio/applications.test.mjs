@@ -124,7 +124,7 @@ test("servers that come and go cause no loss for another application's packets",
   assert.deepEqual([game.losses(), later.losses()], [0, 0]);
 });
 
-test("the other options of socket.io-redis are refused with their replacement", () => {
+test("the other options of the Redis adapters are refused with their replacement", () => {
   const { source, settings } = parseArguments(
     { key: "shop", listen: "127.0.0.1:0" },
     { requestsTimeout: 0, db: undefined },
@@ -135,6 +135,9 @@ test("the other options of socket.io-redis are refused with their replacement", 
     [{ dataClient: {} }, {}, /`dataClient`.*`fetchSockets`/],
     [{}, { pubClient: {} }, /`pubClient`.*`seeds`/],
     [{}, { password: "secret" }, /^(?!.*secret).*`password`.*`keys`/],
+    [{}, { streamName: "shop" }, /`streamName`.*`key`/],
+    [{}, { maxLen: 100 }, /`maxLen`.*`connectionStateRecovery`/],
+    [{ readCount: 100 }, {}, /`readCount`.*remove it/],
     [{}, { seeds: [] }, /`seeds`.*first argument/],
   ])
     assert.throws(() => parseArguments(first, second), { code: "BADOPTION", message });

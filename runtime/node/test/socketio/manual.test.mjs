@@ -13,11 +13,14 @@ import { TIMEOUT, exited, until, emptyDirectory } from "../harness/processes.mjs
 
 const manual = fs.readFileSync(new URL("../../docs/guides/nodejs/socketio.md", import.meta.url), "utf8");
 const nodePorts = await freePortRange(10);
-const scripts = [...manual.matchAll(/```js\n(.*?)```/gs)].slice(0, 2).map(([, script], number) => {
-  const file = fileURLToPath(new URL(`manual-${number}.mjs`, import.meta.url));
-  fs.writeFileSync(file, script.replace(PORT_RANGE, nodePorts));
-  return file;
-});
+const examples = [...manual.matchAll(/```js\n(.*?)```/gs)].map(([, script]) => script);
+const scripts = [...examples.slice(0, 2), examples.find((it) => it.startsWith("// visits.mjs"))].map(
+  (script, number) => {
+    const file = fileURLToPath(new URL(`manual-${number}.mjs`, import.meta.url));
+    fs.writeFileSync(file, script.replace(PORT_RANGE, nodePorts));
+    return file;
+  },
+);
 
 const children = [];
 function run(script, env) {
@@ -64,4 +67,17 @@ test("the manual's example with two servers and an emitter works", TIMEOUT, asyn
   closeClients();
   for (const child of servers) child.kill("SIGTERM");
   for (const child of servers) assert.deepEqual(await exited(child), [0, null]);
+});
+
+test("the manual's example with a Redis client works", TIMEOUT, async (context) => {
+  const [port] = await freePorts(1);
+  const server = run(scripts[2], { PORT: String(port) });
+  const client = connect(`http://127.0.0.1:${port}`, { transports: ["websocket"], reconnectionDelayMax: 100 });
+  context.after(() => client.close());
+  let visits;
+  client.on("visits", (count) => (visits = count));
+  await until(() => visits, 1);
+  client.close();
+  server.kill("SIGTERM");
+  assert.deepEqual(await exited(server), [0, null]);
 });

@@ -1,4 +1,4 @@
-// The option `redisEmitters`: malformed packets, gaps, recovery, and the warning without it.
+// The option `redisEmitters`: malformed packets, gaps, recovery, and its default.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { afterEach, describe, test } from "node:test";
@@ -133,17 +133,13 @@ test("the crash of an emitter's node is reported as missed packets in every name
   await reported;
 });
 
-test("without the option, the first packet causes a warning, unless the option is false", TIMEOUT, async () => {
+test("packets are delivered unless the option is false", TIMEOUT, async () => {
   const server = await startServer("a", [], { closeDelay: 0 });
   const silent = (node) => createAdapter(node, { key: "silent", closeDelay: 0, redisEmitters: false });
   const [socket] = await Promise.all([client(server), client(await startServerOn(server.node, { create: silent }))]);
   assert.equal(await server.node.presence.publish("silent#/#", ""), 0);
-  const warned = nextWarning(/ignores the packets of a Redis emitter.*`redisEmitters`/);
-  emitterOn(server.node).to(socket.id).emit("news", "unwanted");
-  await warned;
-  await until(() => server.node.presence.publish("socket.io#/#", ""), 0);
-  server.io.emit("news", "last");
-  await until(() => news(socket), ["last"]);
+  emitterOn(server.node).to(socket.id).emit("news", "first");
+  await until(() => news(socket), ["first"]);
   assert.throws(() => createAdapter(server.node, { redisEmitters: "false" }), { code: "BADOPTION" });
 });
 
@@ -220,6 +216,23 @@ describe("with connection state recovery", () => {
     await reconnect(slow, b);
     await until(() => !slow.connected);
     assert.equal(await recovers(slow, b), false);
+  });
+
+  test("by default, a new server refuses sessions only once any server has received a packet", TIMEOUT, async () => {
+    const byDefault = { ...options, create: (node, others) => createAdapter(node, { ...others, closeDelay: 0 }) };
+    const servers = [await startServer("a", [], byDefault)];
+    for (const hasEmitter of [false, true]) {
+      const socket = await member(servers[0], `room ${hasEmitter}`);
+      await dropConnection(socket);
+      if (hasEmitter) {
+        emitterOn(servers[0].node).to(`room ${hasEmitter}`).emit("news", "missed");
+        await until(() => servers[0].node.presence.exists("headcount:socket.io:redis-emitters:1:socket.io"), 1);
+      }
+      servers.push(await startServer(`new-${hasEmitter}`, [servers[0]], byDefault));
+      await synchronize(...servers);
+      await reconnect(socket, servers.at(-1));
+      assert.equal(socket.recovered, !hasEmitter);
+    }
   });
 
   test("a client that was away during a gap does not recover", TIMEOUT, async (context) => {

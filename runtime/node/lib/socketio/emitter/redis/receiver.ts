@@ -14,7 +14,7 @@ export class RedisReceiver implements Receiver {
     this.#host = host;
   }
 
-  /** Follows the option `redisEmitters`, until the result is ended. If it is unset, the first packet causes a warning. */
+  /** Follows the option `redisEmitters`, until the result is ended. */
   async open(node: Node, namespace: string): Promise<Ending> {
     const { settings } = this.#host;
     if (settings.redisEmitters === false) return { end: () => undefined };
@@ -44,10 +44,9 @@ export class RedisReceiver implements Receiver {
     }
   }
 
-  gap(): void {
-    if (!this.#host.settings.redisEmitters) return;
+  gap(isUsed: boolean): void {
     this.#host.recoveryGuard?.interrupt();
-    this.#host.lost();
+    if (isUsed) this.#host.lost();
   }
 
   malformed(packet: MalformedPacket): void {

@@ -8,9 +8,11 @@
 import type { Adapter, BroadcastOptions, Room, Session, SocketId } from "socket.io-adapter";
 
 import type { Node } from "../../../node.js";
+import type { Settings } from "../../options.js";
 import { roomToString } from "../../protocol/room-names.js";
 import { warn } from "../../warnings.js";
 import { performance } from "../../../timers.js";
+import { isUsed } from "./usage.js";
 
 /** Covers the difference between two servers' clocks, and events in flight at a disconnect. In milliseconds. */
 const MARGIN_MS = 1_000;
@@ -44,6 +46,7 @@ const keyOf = (room: Room): string => Buffer.from(roomToString(room).slice(0, RO
 
 export class RecoveryGuard {
   readonly #adapter: Adapter;
+  readonly #settings: Settings;
   readonly #namespace: Namespace;
   #node: Node | undefined;
   /** The longest time to detect a broken connection, and the longest absence after that, in milliseconds. */
@@ -58,7 +61,8 @@ export class RecoveryGuard {
   /** The cluster time since which this server has received every event. */
   #completeSince = Infinity;
 
-  constructor(adapter: Adapter) {
+  constructor(adapter: Adapter, settings: Settings) {
+    this.#settings = settings;
     this.#adapter = adapter;
     this.#namespace = adapter.nsp as Namespace;
     const { connectionStateRecovery, pingInterval = 25_000, pingTimeout = 20_000 } = this.#namespace.server.opts;
@@ -76,13 +80,17 @@ export class RecoveryGuard {
   handleDisconnect({ sid, pid }: Pick<Session, "sid" | "pid">): boolean {
     const socket = this.#namespace.sockets.get(sid);
     if (socket && performance.now() - (this.#sentAt.get(socket) ?? -Infinity) < this.#detectionTime) return false;
-    this.#storeDisconnect(pid).catch(warn);
+    if (this.#isUsed) this.#storeDisconnect(pid).catch(warn);
     return true;
   }
 
   /** Whether a returning client has missed no event. */
   async isComplete({ pid, rooms }: Session): Promise<boolean> {
-    return (await this.#isCompleteSinceDisconnect(pid)) && !this.#hadEvent(rooms);
+    return !this.#isUsed || ((await this.#isCompleteSinceDisconnect(pid)) && !this.#hadEvent(rooms));
+  }
+
+  get #isUsed(): boolean {
+    return this.#node ? isUsed(this.#node, this.#settings) : this.#settings.redisEmitters === true;
   }
 
   /** Records that the subscription has begun. */
@@ -135,7 +143,7 @@ export class RecoveryGuard {
     await this.#node?.presence.setex(this.#disconnectKey(pid), String(this.#node.clusterTime()), seconds);
   }
 
-  /** A server without the option `redisEmitters` stores no time, and has not delivered the events either. */
+  /** No time is stored if the previous server ignores Redis emitters, or knew of none. */
   async #isCompleteSinceDisconnect(pid: string): Promise<boolean> {
     const disconnectedAt = await this.#node?.presence.get(this.#disconnectKey(pid)).catch(() => null);
     return Number(disconnectedAt) >= this.#completeSince + MARGIN_MS;

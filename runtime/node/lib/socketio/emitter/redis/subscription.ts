@@ -8,6 +8,7 @@ import { warnRarely } from "../../../warnings.js";
 import type { Settings } from "../../options.js";
 import { tryOrWarn, warn } from "../../warnings.js";
 import { type RedisCall, channelPattern, decodePacket, isEmitterChannel } from "./packets.js";
+import { isUsed, recordUse } from "./usage.js";
 
 /** The argument of the adapter's event `malformed-packet`. */
 export interface MalformedPacket {
@@ -21,8 +22,8 @@ export interface MalformedPacket {
 /** One namespace of a server. */
 export interface Receiver {
   execute(call: RedisCall): void;
-  /** Packets may have been lost. */
-  gap(): void;
+  /** Packets may have been lost, if the application is known to use Redis emitters. */
+  gap(isUsed: boolean): void;
   malformed(packet: MalformedPacket): void;
 }
 
@@ -58,7 +59,7 @@ class Subscription {
     const end = (): void => {
       if (receivers.delete(receiver) && receivers.size === 0) this.#receivers.delete(namespace);
       if (this.#receivers.size > 0) return;
-      this.#stop();
+      void this.#active?.then((subscription) => subscription?.end());
       this.#active = undefined;
     };
     return { end };
@@ -66,8 +67,9 @@ class Subscription {
 
   async #start(): Promise<Ending | undefined> {
     const gap = (): void => {
+      const isRelevant = isUsed(this.#node, this.#settings);
       for (const receivers of this.#receivers.values())
-        for (const receiver of receivers) tryOrWarn(() => receiver.gap());
+        for (const receiver of receivers) tryOrWarn(() => receiver.gap(isRelevant));
     };
     try {
       return await this.#node.presence
@@ -75,30 +77,18 @@ class Subscription {
         .psubscribe(channelPattern(this.#settings.application), this.#receive, { isInternal: true, gap });
     } catch (error) {
       const { message } = error as Error;
-      if (this.#settings.redisEmitters)
+      if (isUsed(this.#node, this.#settings))
         warn(Object.assign(error as Error, { message: `Redis emitters do not reach this server: ${message}` }));
       return undefined;
     }
   }
 
-  #stop(): void {
-    void this.#active?.then((subscription) => subscription?.end());
-    this.#active = Promise.resolve(undefined);
-  }
-
   readonly #receive = (bytes: Buffer, channel: string): void => {
-    const { application, redisEmitters } = this.#settings;
-    if (!isEmitterChannel(application, channel)) return;
-    if (!redisEmitters) {
-      warnRarely(
-        "ignored Redis emitter",
-        `the Socket.IO adapter ignores the packets of a Redis emitter, such as one on ${quote(channel)}; set its option \`redisEmitters\` to true to deliver them, or to false to silence this warning`,
-      );
-      this.#stop();
-      return;
-    }
+    if (!isEmitterChannel(this.#settings.application, channel)) return;
     const call = this.#decode(channel, bytes);
-    if (call) for (const receiver of this.#receivers.get(call.namespace) ?? []) tryOrWarn(() => receiver.execute(call));
+    if (!call) return;
+    recordUse(this.#node, this.#settings);
+    for (const receiver of this.#receivers.get(call.namespace) ?? []) tryOrWarn(() => receiver.execute(call));
   };
 
   #decode(channel: string, bytes: Buffer): RedisCall | undefined {
