@@ -101,10 +101,14 @@ impl State {
         }
         let (status, configuration) = (self.status(), &self.consensus.known.configuration);
         let participants = self.participants(&status);
-        if !participants.iter().any(|it| it.suitability.is_available)
-            || !configuration.is_quorum(|id, _| is_live(&participants, id))
-        {
+        if !participants.iter().any(|it| it.suitability.is_available) {
             return false;
+        }
+        if !configuration.is_quorum(|id, _| is_live(&participants, id)) {
+            // A voter may just have exited. The next generation would then await this node's disk.
+            return configuration.is_voter(status.id)
+                && self.readiness.is_ready()
+                && !self.lacks_majority();
         }
         if self.peers.values().any(|peer| self.awaits_leave_ack(peer)) {
             return true;

@@ -196,3 +196,20 @@ fn commands_resume_when_the_first_of_three_machines_loses_power() {
         stop(world, 0..3, World::power_off);
     });
 }
+
+#[test]
+fn commands_resume_when_a_voter_is_killed_while_most_others_leave_with_their_disks() {
+    for delay_ms in [60, 90, 120, 150] {
+        let simulation = Simulation::new(1).nodes(5).tick(secs(1) / 100);
+        let persistent = simulation.configure(|config| config.data_dir = Some("data".into()));
+        persistent.run(|world| {
+            start(world, 0..5);
+            stop(world, 0..3, World::begin_leave);
+            world.run_for(secs(delay_ms) / 1_000);
+            world.crash("n3");
+            world.run_for(secs(5));
+            let order = world.on("n4", async |it| it.atomic().incr("order").await);
+            assert_eq!(order, Ok(1), "after {delay_ms} ms");
+        });
+    }
+}
