@@ -28,7 +28,7 @@ pub(super) struct Reachability {
     partly_linked: StableSet,
 }
 
-/// A set of nodes that follows its input once that has been the same for [`STABLE_ROUNDS`].
+/// A set of nodes that follows its input once that has been the same for some rounds.
 #[derive(Debug, Default)]
 struct StableSet {
     nodes: BTreeSet<Origin>,
@@ -38,12 +38,12 @@ struct StableSet {
 
 impl StableSet {
     /// Takes the input of a round. Returns the previous nodes if they have changed.
-    fn update(&mut self, input: BTreeSet<Origin>) -> Option<BTreeSet<Origin>> {
+    fn update(&mut self, input: BTreeSet<Origin>, min_rounds: u32) -> Option<BTreeSet<Origin>> {
         if self.input != input {
             (self.input, self.rounds) = (input, 0);
         }
         self.rounds = self.rounds.saturating_add(1);
-        (self.input != self.nodes && self.rounds >= STABLE_ROUNDS)
+        (self.input != self.nodes && self.rounds >= min_rounds)
             .then(|| std::mem::replace(&mut self.nodes, self.input.clone()))
     }
 }
@@ -51,6 +51,10 @@ impl StableSet {
 /// The gossip rounds for which the set must be stable before it takes effect. By then, every node
 /// has received the others' reports.
 pub(super) const STABLE_ROUNDS: u32 = 3;
+
+/// The rounds after which a node counts itself as partly linked. It knows that first, and a leader
+/// that resigned before the others knew would be elected again.
+const OWN_LINK_ROUNDS: u32 = 3 * STABLE_ROUNDS;
 
 impl Reachability {
     /// Whether a member is alive but its link has been broken for a while.
@@ -255,9 +259,9 @@ impl Core {
             .collect();
         let reports = reports.unwrap_or_default();
         let excluded = choose_excluded(&reports, &self.config.voters);
-        let partly_linked = broken_links_by_node(&reports).into_keys().collect();
+        let partly_linked: BTreeSet<Origin> = broken_links_by_node(&reports).into_keys().collect();
         let origins = excluded.iter().map(|(member, _)| member.origin()).collect();
-        if let Some(before) = self.reachability.excluded.update(origins) {
+        if let Some(before) = self.reachability.excluded.update(origins, STABLE_ROUNDS) {
             for (member, links) in &excluded {
                 if !before.contains(&member.origin()) {
                     self.log.warn_excluded(member, *links);
@@ -266,8 +270,13 @@ impl Core {
             let origins = self.reachability.excluded.nodes.clone();
             self.emit(ClusterEvent::Excluded(origins));
         }
+        let min_rounds = if partly_linked.contains(&self.me.origin()) {
+            OWN_LINK_ROUNDS
+        } else {
+            STABLE_ROUNDS
+        };
         let ends = &mut self.reachability.partly_linked;
-        if ends.update(partly_linked).is_some() {
+        if ends.update(partly_linked, min_rounds).is_some() {
             let origins = ends.nodes.clone();
             self.emit(ClusterEvent::PartlyLinked(origins));
         }
