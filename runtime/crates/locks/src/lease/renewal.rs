@@ -247,14 +247,14 @@ impl Leases {
         exists
     }
 
-    /// Whether a term has ended. Asks the leader, because a new lease may not have
-    /// replicated here yet.
+    /// Whether a term has ended. Unless its holder has exited, this asks the leader, because a new lease
+    /// may not have replicated here yet.
     pub async fn has_term_ended(&self, term: &str) -> Result<bool, Error> {
         Ok(!self.is_lease_visible(term)
-            && self
-                .store
-                .compare_and_set(lease_key(term), None, None)
-                .await?)
+            && (self.has_holder_exited(term, None)
+                || (self.store)
+                    .compare_and_set(lease_key(term), None, None)
+                    .await?))
     }
 
     /// Looks for leases of exited nodes without waiting for the next poll.
