@@ -199,7 +199,7 @@ fn commands_resume_when_the_first_of_three_machines_loses_power() {
 
 #[test]
 fn commands_resume_when_a_voter_is_killed_while_most_others_leave_with_their_disks() {
-    for delay_ms in [60, 90, 120, 150] {
+    for delay_ms in [180, 240, 300, 360] {
         let simulation = Simulation::new(1).nodes(5).tick(secs(1) / 100);
         let persistent = simulation.configure(|config| config.data_dir = Some("data".into()));
         persistent.run(|world| {
