@@ -4,6 +4,7 @@ import { join } from "node:path";
 
 import { createError } from "../errors.js";
 import type { Node } from "../node.js";
+import { sleep } from "../timers.js";
 import { warn } from "../warnings.js";
 import { Network } from "./network.js";
 import type { Placement } from "./node-options.js";
@@ -24,6 +25,9 @@ import { type Observed, type View, findDiscrepancy, reachableFrom } from "./view
 
 /** One of a cluster's `nodes` or `servers`. */
 export type TestMember = Node | TestServer;
+
+/** For so long after a pause, a node distrusts the evidence of an exit: `QUEUED_FIN_WINDOW` in `cluster`, and a margin. */
+const EXIT_DISTRUST_MS = 1_200;
 
 /** The calls that wait, and what their first argument is if it names members. */
 const MEMBERS_TAKEN = {
@@ -59,6 +63,8 @@ export class TestCluster {
   #reaper: Reaper | undefined;
   /** The leader's view when the cluster last was settled. */
   #leaderView: View | undefined;
+  /** Resolves once the servers that were resumed would notice a crash at once. */
+  #distrust: Promise<unknown> | undefined;
   #stopping: Promise<void> | undefined;
 
   private constructor(plan: ClusterPlan) {
@@ -113,7 +119,9 @@ export class TestCluster {
   /** Ends members at the same time, as `kill -9` does. Nodes behind a partition learn of that when it heals. */
   async crash(members: TestMember | TestMember[], options: WaitOptions = {}): Promise<void> {
     const limits = this.#begin("crash", options, arguments.length);
-    await Promise.all(this.#find("crash", members).map((it) => it.kill()));
+    const victims = this.#find("crash", members);
+    if (this.#distrust) await this.#distrust;
+    await Promise.all(victims.map((it) => it.kill()));
     await this.#settle("the crash was not noticed", limits);
   }
 
@@ -129,6 +137,7 @@ export class TestCluster {
     const limits = this.#begin("resume", options, arguments.length);
     for (const server of this.#findServers("resume", servers)) server.setPaused(false);
     await this.#settle("the end of the pause was not noticed", limits);
+    this.#distrust = sleep(EXIT_DISTRUST_MS, undefined, { ref: false });
   }
 
   /** Resolves with the member that is the leader, or with `undefined` if no side can have one. */

@@ -29,6 +29,8 @@ export async function eventually(...args: [() => unknown, unknown, (EventuallyOp
   // With an optional value, a function that found nothing would pass at once.
   if (typeof read !== "function" || ![2, 3].includes(args.length))
     throw createError("BADOPTION", "eventually takes a function, the value that it should return, and options");
+  if (typeof expected === "function")
+    throw createError("BADOPTION", "eventually takes no predicate; test it in the first function, and expect `true`");
   const options = readKnown("eventually", given, ["timeout", "signal"]);
   const timeout = checkTimeout(options.timeout) ?? 10_000;
   // Its stack has the caller's line only if it is created now.

@@ -134,4 +134,5 @@ test("eventually retries wrong results and exceptions, and reports the last", TI
   });
   for (const args of [[() => undefined], [Promise.resolve(2), 2], [() => 2, 2, 100], [() => 2, 2, { interval: 1 }]])
     await assert.rejects(eventually(...args), { code: "BADOPTION" });
+  await assert.rejects(eventually(Date.now, Number.isInteger), { code: "BADOPTION", message: /predicate/ });
 });
