@@ -6,7 +6,7 @@
 #     --volume headcount:/var/lib/headcount --env HEADCOUNT_DATA_DIR=/var/lib/headcount \
 #     --env HEADCOUNT_LISTEN=0.0.0.0:7946 --env HEADCOUNT_ADVERTISE=auto \
 #     --env HEADCOUNT_SEEDS=10.0.0.1:7946,10.0.0.2:7946,10.0.0.3:7946 headcount:0.2.0   # on each of these machines
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked -p headcount --features lua

@@ -18,6 +18,10 @@
 #![allow(clippy::disallowed_methods)] // it measures real time
 
 pub mod launcher;
+
+// Only examples use it, and cargo looks for uses of a package's dependencies only here.
+#[cfg(feature = "simulations")]
+use headcount_simulations as _;
 pub mod processes;
 
 /// The Rust code in the README and the manual, run as doctests. Some of it needs these features.

@@ -16,7 +16,7 @@ defaults:
     shell: bash
 
 env:
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
 
 jobs:
   test-linux:
@@ -26,7 +26,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-node@v6
         with:
-          node-version: 22
+          node-version: 26
       # Debian 12's version, with which the tests' Python packages are pinned.
       - uses: actions/setup-python@v6
         with:
@@ -62,7 +62,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-node@v6
         with:
-          node-version: 22
+          node-version: 26
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - name: Test the cores and real nodes
         run: |
@@ -91,7 +91,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-node@v6
         with:
-          node-version: 22
+          node-version: 26
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: cargo install --locked mdbook --version 0.5.2
       - run: mdbook build
@@ -126,8 +126,8 @@ jobs:
       matrix:
         # The Dockerfile's Debian has an older C library than the runners, so the binaries run on more systems.
         include:
-          - { os: ubuntu-24.04, container: "rust:1.95-bookworm" }
-          - { os: ubuntu-24.04-arm, container: "rust:1.95-bookworm" }
+          - { os: ubuntu-24.04, container: "rust:1.100-bookworm" }
+          - { os: ubuntu-24.04-arm, container: "rust:1.100-bookworm" }
           - { os: macos-15 }
           - { os: windows-2025 }
     runs-on: ${{ matrix.os }}
@@ -137,7 +137,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-node@v6
         with:
-          node-version: 22
+          node-version: 26
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - name: The tag is the version
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"

@@ -6,3 +6,8 @@
 //! - `simulate`: runs the scripts in `examples/scripts/`, as `cargo simulate FILE`
 //!
 //! Run one with `cargo run -p headcount-quickstart --example hello`.
+
+// Cargo looks for uses of a package's dependencies only here. The manifest says why these are needed.
+#[cfg(feature = "simulations")]
+use headcount_simulations as _;
+use regex as _;

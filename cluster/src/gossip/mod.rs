@@ -344,7 +344,7 @@ fn parse_live_node((id, state): (&ChitchatId, &NodeState)) -> Option<LiveNode> {
         member: parse_member(id)?,
         left: state.get(LEFT_KEY).is_some(),
         broken_links: state.get(BROKEN_KEY).map(parse_origins),
-        working_links: (state.get(WORKING_KEY).map(parse_origins)).unwrap_or_default(),
+        working_links: (state.get(WORKING_KEY).map_or_default(parse_origins)),
         version: state
             .get(VERSION_KEY)
             .filter(|text| is_version(text))

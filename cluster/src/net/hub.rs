@@ -210,8 +210,7 @@ impl Hub {
                 .config
                 .keyring
                 .as_ref()
-                .map(|keyring| keyring.fingerprints())
-                .unwrap_or_default(),
+                .map_or_default(|keyring| keyring.fingerprints()),
             unsealed_datagrams: self
                 .config
                 .keyring

@@ -272,7 +272,9 @@ impl Command {
             ("hset", 3..) if args.len() % 2 == 1 => Self::Hset {
                 key: arg(0),
                 pairs: args[1..]
-                    .chunks_exact(2)
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
                     .map(|p| (p[0].clone(), p[1].clone()))
                     .collect(),
             },
@@ -468,9 +470,7 @@ fn timeout(args: &[Bytes]) -> Result<Duration> {
 }
 
 fn all_but_last(args: &[Bytes]) -> Vec<Bytes> {
-    args.split_last()
-        .map(|(_, keys)| keys.to_vec())
-        .unwrap_or_default()
+    args.split_last().map_or_default(|(_, keys)| keys.to_vec())
 }
 
 fn is_keyword(arg: &Bytes, name: &str) -> bool {

@@ -24,7 +24,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Raw<'a> {
 
 /// Several values; one or two, mostly.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct RawList<'a>(pub(crate) SmallVec<[Raw<'a>; 2]>);
+pub(crate) struct RawList<'a>(pub(crate) SmallVec<Raw<'a>, 2>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for RawList<'a> {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -38,7 +38,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for RawList<'a> {
 struct RawListVisitor<'a>(PhantomData<&'a ()>);
 
 impl<'de: 'a, 'a> serde::de::Visitor<'de> for RawListVisitor<'a> {
-    type Value = SmallVec<[Raw<'a>; 2]>;
+    type Value = SmallVec<Raw<'a>, 2>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a sequence of byte strings")

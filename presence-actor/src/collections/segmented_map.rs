@@ -631,7 +631,7 @@ impl<V> Segment<V> {
         let mut lower = Self::new(self.bits, self.prefix, half + 2);
         // A loop without an unpredictable branch lets the cache misses for long names overlap.
         let names = self.entries.iter().map(|(name, _)| name);
-        let hashes: SmallVec<[u64; MAX_SEGMENT_ENTRIES]> =
+        let hashes: SmallVec<u64, MAX_SEGMENT_ENTRIES> =
             names.map(|name| xxh3_64_with_seed(name, seed)).collect();
         for (hash, (name, value)) in hashes.into_iter().zip(std::mem::take(&mut self.entries)) {
             let into = if top_bits(hash, self.bits) & 1 == 1 {

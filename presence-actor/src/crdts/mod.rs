@@ -52,7 +52,7 @@ use crate::format::dot::{OriginIx, Owner, Tag};
 
 /// A sequence number for each of some origins. They are sorted, because a long-lived key can have
 /// entries from thousands of origins.
-pub(crate) type Dots = SmallVec<[(OriginIx, u64); 1]>;
+pub(crate) type Dots = SmallVec<(OriginIx, u64), 1>;
 
 /// Which entries an operation removes within its scope: those that its author had observed.
 #[derive(Debug)]

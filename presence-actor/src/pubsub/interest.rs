@@ -26,7 +26,7 @@ pub(crate) struct PeerInterest {
     cursor: ScanCursor,
 }
 
-type Entries = SmallVec<[Entry; 1]>;
+type Entries = SmallVec<Entry, 1>;
 
 /// How many subscribers a peer has for a name.
 #[derive(Debug, Clone, Copy)]
@@ -139,13 +139,13 @@ impl PeerInterest {
     }
 
     /// The peers subscribed to a topic, in order, each with its number of matching subscriptions.
-    pub(crate) fn subscribed_peers(&self, topic: &[u8]) -> SmallVec<[(Origin, u32); 8]> {
+    pub(crate) fn subscribed_peers(&self, topic: &[u8]) -> SmallVec<(Origin, u32), 8> {
         let exact = self.names.get(SubscriptionKind::Topic, topic);
         let entries = exact
             .into_iter()
             .chain(self.names.matching(topic))
             .flatten();
-        let mut subscribed = SmallVec::<[(Origin, u32); 8]>::new();
+        let mut subscribed = SmallVec::<(Origin, u32), 8>::new();
         for entry in entries.filter(|it| it.is_in(&self.active)) {
             match subscribed.binary_search_by_key(&entry.peer, |(peer, _)| *peer) {
                 Ok(index) => subscribed[index].1 += entry.subscribers,

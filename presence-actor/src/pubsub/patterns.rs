@@ -21,7 +21,7 @@ pub(crate) struct PatternMap<V> {
     /// Keyed by [`group_name`], then pattern.
     groups: SegmentedMap<SegmentedMap<V>>,
     /// Keyed by prefix length, then prefix.
-    prefixes: BTreeMap<usize, SegmentedMap<SmallVec<[Suffixes; 1]>>>,
+    prefixes: BTreeMap<usize, SegmentedMap<SmallVec<Suffixes, 1>>>,
 }
 
 /// How many groups of a prefix have a suffix of one length.
@@ -94,7 +94,7 @@ impl<V> PatternMap<V> {
         let suffixes = of_length
             .get_mut(prefix)
             .expect("a group's prefix is listed");
-        suffixes.retain(|it| {
+        suffixes.retain_mut(|it| {
             it.groups -= usize::from(it.length == suffix.len());
             it.groups > 0
         });
@@ -139,15 +139,15 @@ impl<V> PatternMap<V> {
     }
 }
 
-fn group_of(pattern: &[u8]) -> SmallVec<[u8; 64]> {
+fn group_of(pattern: &[u8]) -> SmallVec<u8, 64> {
     group_name(glob::literal_prefix(pattern), glob::literal_suffix(pattern))
 }
 
 /// It is unambiguous, because a literal prefix has no `*`.
-fn group_name(prefix: &[u8], suffix: &[u8]) -> SmallVec<[u8; 64]> {
-    let mut name = SmallVec::from_slice(prefix);
+fn group_name(prefix: &[u8], suffix: &[u8]) -> SmallVec<u8, 64> {
+    let mut name = SmallVec::from(prefix);
     name.push(b'*');
-    name.extend_from_slice(suffix);
+    name.extend_from_slice_copy(suffix);
     name
 }
 

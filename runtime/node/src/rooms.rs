@@ -333,11 +333,7 @@ pub fn order_in(
         open.runtime.spawn(async move {
             let done = match operation.as_str() {
                 "broadcast" => {
-                    let packet = arguments
-                        .into_iter()
-                        .next()
-                        .map(Bytes::from)
-                        .unwrap_or_default();
+                    let packet = arguments.into_iter().next().map_or_default(Bytes::from);
                     selected.broadcast(packet).await.map_err(RoomsError::from)
                 }
                 "join" => selected.join(names(arguments)).await,

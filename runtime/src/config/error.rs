@@ -208,7 +208,7 @@ impl From<headcount_cluster::ConfigError> for ConfigError {
 
 /// The location prefix of an error message.
 fn location_prefix(at: Option<&Source>) -> String {
-    at.map(|source| format!("{source}: ")).unwrap_or_default()
+    at.map_or_default(|source| format!("{source}: "))
 }
 
 /// A suggestion for an unknown name.

@@ -165,7 +165,7 @@ fn describe(node: &Node, condition: Condition) -> Vec<Finding> {
         | Condition::CredentialsNotLoaded
         | Condition::CertificateExpiring => evidence,
     });
-    let detail = detail.map(|it| format!(": {it}")).unwrap_or_default();
+    let detail = detail.map_or_default(|it| format!(": {it}"));
     let remedy = super::majority::remedy(node).filter(|_| condition == Condition::NoMajority);
     vec![Finding::problem(
         [condition.description(), &detail].concat(),

@@ -19,7 +19,7 @@ use tokio::sync::SetOnce;
 const MAX_LEAD_MS: u64 = 3_600_000;
 
 /// In the order of their login times.
-type Connections = SmallVec<[Arc<Connection>; 1]>;
+type Connections = SmallVec<Arc<Connection>, 1>;
 
 #[derive(Default)]
 pub(super) struct Logins {
@@ -46,7 +46,7 @@ impl Logins {
         let floor = floor.filter(|it| it.wall() < now.plus_ms(MAX_LEAD_MS));
         let earliest = LoginTime::at(now).0.max(floor.map_or(0, |it| it.0 + 1));
         let next = |last: u64| earliest.max(last + 1);
-        let update = (self.last_time).fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| {
+        let update = (self.last_time).try_update(Ordering::Relaxed, Ordering::Relaxed, |last| {
             Some(next(last))
         });
         LoginTime(next(update.unwrap_or_else(|last| last)))

@@ -24,6 +24,7 @@ fn certificate() -> rcgen::CertifiedKey<rcgen::KeyPair> {
 }
 
 /// Installs a process-wide crypto provider, as another crate might. TLS cannot work with this one.
+#[expect(deprecated, reason = "the product uses this provider too")]
 fn install_broken_provider() {
     let broken = rustls::crypto::CryptoProvider {
         cipher_suites: Vec::new(),

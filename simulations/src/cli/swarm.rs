@@ -289,11 +289,7 @@ fn forward_interrupt(sender: &Sender<SwarmEvent>) {
 
 fn run_seed(seed: &SeedRun) -> RunSummary {
     let trial = Trial::of(&seed.plan, seed.world);
-    let occurred = trial
-        .history
-        .as_ref()
-        .map(sometimes::in_history)
-        .unwrap_or_default();
+    let occurred = trial.history.as_ref().map_or_default(sometimes::in_history);
     let violations = (!trial.is_good()).then(|| {
         describe_failure(
             &trial,

@@ -54,8 +54,7 @@ pub(crate) fn install_panic_hook() {
         panic::set_hook(Box::new(move |info| {
             let location = info
                 .location()
-                .map(|at| format!("{}:{}", at.file(), at.line()))
-                .unwrap_or_default();
+                .map_or_default(|at| format!("{}:{}", at.file(), at.line()));
             let message = panic_message(info.payload());
             if thread::current().name() == Some(THREAD_NAME) {
                 LAST_PANIC.set(Some(format!("{message} ({location})")));

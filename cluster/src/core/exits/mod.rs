@@ -194,7 +194,7 @@ impl Core {
                 && ours.remote.ip().is_loopback(),
             link_worked_until: earlier.as_ref().and_then(|it| it.link_worked_until),
             gone_at: None,
-            connections: earlier.map(|it| it.connections).unwrap_or_default(),
+            connections: earlier.map_or_default(|it| it.connections),
         };
         let connection = IdleConnection { number, is_direct };
         if let Some(replaced) = watched.connections.insert(direction, connection) {

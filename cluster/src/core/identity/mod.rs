@@ -117,7 +117,7 @@ impl Identity {
             Some(_) => FileStatus::LoadedWithNewSeeds,
         };
         Self {
-            own: stored.map(|it| it.identity.clone()).unwrap_or_default(),
+            own: stored.map_or_default(|it| it.identity.clone()),
             file,
             insists: false,
             contacts: BTreeMap::new(),

@@ -209,7 +209,7 @@ impl Core {
             let why = why.unwrap_or("it has not been resolved yet");
             (seed.name.clone(), why.to_owned())
         };
-        seed.map(describe).unwrap_or_default()
+        seed.map_or_default(describe)
     }
 
     fn late_name(&self) -> Option<&str> {

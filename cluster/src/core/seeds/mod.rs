@@ -299,7 +299,7 @@ impl Core {
                 return;
             }
         };
-        let joining = Some(self.me.addr).filter(|_| !self.is_ready());
+        let joining = (!self.is_ready()).then_some(self.me.addr);
         let entry = &mut self.seeds.all[seed];
         let spare = entry.spare_ports;
         let addrs = addrs.into_iter().flat_map(|addr| ports::addrs(addr, spare));

@@ -222,9 +222,7 @@ impl IndexState {
         let Phase::Copying { cursor, runs } = &mut self.phase else {
             return;
         };
-        let (fields, next) = hash
-            .map(|hash| hash.scan(*cursor, self.entries_per_step))
-            .unwrap_or_default();
+        let (fields, next) = hash.map_or_default(|hash| hash.scan(*cursor, self.entries_per_step));
         runs.add(fields.into_iter().filter_map(|(name, value)| {
             Some((Score::parse(&value).ok()?, hash?.share_name(name)))
         }));

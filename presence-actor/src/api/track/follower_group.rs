@@ -28,7 +28,7 @@ const QUEUED_INVALIDATIONS: usize = 1 << 18;
 type MemberId = u64;
 
 /// In ascending order.
-type Members = SmallVec<[MemberId; 2]>;
+type Members = SmallVec<MemberId, 2>;
 
 /// Followers that share a stream of [`GroupUpdate`]s, and count as one watch.
 #[allow(missing_debug_implementations)] // its contents are players' data

@@ -134,8 +134,7 @@ impl ReplyCache {
         let records = self
             .callers
             .remove(&caller)
-            .map(|replies| replies.records)
-            .unwrap_or_default();
+            .map_or_default(|replies| replies.records);
         records
             .into_iter()
             .map(|((number, _), record)| (number, record))

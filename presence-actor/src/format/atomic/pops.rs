@@ -26,7 +26,7 @@ pub(crate) struct PopRecord {
 #[derive(Debug, Default)]
 pub(crate) struct RecentPops {
     /// A hash map, because it is never iterated over.
-    pops: HashMap<ElementKey, SmallVec<[PopRecord; 1]>, FixedState>,
+    pops: HashMap<ElementKey, SmallVec<PopRecord, 1>, FixedState>,
     /// The elements that were popped for a call, oldest first.
     for_calls: VecDeque<ElementKey>,
     /// The other elements. They have their own limit, so that one long `LTRIM` does not evict the
@@ -78,7 +78,7 @@ impl RecentPops {
     }
 
     /// The known pops of an element.
-    pub(crate) fn find(&mut self, element: ElementKey) -> SmallVec<[PopRecord; 1]> {
+    pub(crate) fn find(&mut self, element: ElementKey) -> SmallVec<PopRecord, 1> {
         while let Some((element, dot)) = self.unindexed.pop_front() {
             self.insert(element, PopRecord { dot, call: None });
         }

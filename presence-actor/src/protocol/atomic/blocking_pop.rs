@@ -117,8 +117,7 @@ impl State {
             .blocking_pops
             .by_number
             .get(&number)
-            .map(|wait| wait.keys.clone())
-            .unwrap_or_default()
+            .map_or_default(|wait| wait.keys.clone())
     }
 
     /// Handles the timeout of a blocking pop.

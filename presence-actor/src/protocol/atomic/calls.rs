@@ -60,7 +60,7 @@ struct PendingCall {
     /// The leader to which the call was last sent, unless that request may be lost.
     sent_to: Option<Origin>,
     /// All leaders to which the call was ever sent.
-    tried_leaders: SmallVec<[Origin; 1]>,
+    tried_leaders: SmallVec<Origin, 1>,
     /// Whether it was sent more than once, to the same leader or to several.
     is_resent: bool,
     /// This node's last operation before the call.

@@ -43,7 +43,7 @@ pub(super) struct Causality {
 struct History {
     seed: u64,
     /// At most one dependency for each origin in each bucket.
-    buckets: Vec<SmallVec<[Dependency; 2]>>,
+    buckets: Vec<SmallVec<Dependency, 2>>,
     /// What earlier fences in this leader's stream cover.
     fenced: BTreeMap<Origin, u64>,
 }
@@ -67,7 +67,7 @@ pub(super) struct CallerContext<'a> {
 }
 
 impl History {
-    fn bucket(&mut self, key: &[u8]) -> &mut SmallVec<[Dependency; 2]> {
+    fn bucket(&mut self, key: &[u8]) -> &mut SmallVec<Dependency, 2> {
         &mut self.buckets
             [xxh3_64_with_seed(key, self.seed) as usize % Knob::CausalityBuckets.cap(BUCKETS)]
     }
@@ -88,7 +88,7 @@ impl History {
     }
 
     /// Removes the dependencies of a key that a caller may lack.
-    fn take_unknown_to(&mut self, key: &[u8], caller: Origin) -> SmallVec<[Dot; 2]> {
+    fn take_unknown_to(&mut self, key: &[u8], caller: Origin) -> SmallVec<Dot, 2> {
         let mut unknown = SmallVec::new();
         self.bucket(key).retain(|dependency| {
             let is_known = dependency.known_to == caller;
@@ -155,7 +155,7 @@ impl State {
     /// Starts an empty history. Returns a conservative substitute for the unknown past: all
     /// operations that some peer may lack.
     #[cold]
-    fn begin_history(&mut self) -> SmallVec<[Dot; 2]> {
+    fn begin_history(&mut self) -> SmallVec<Dot, 2> {
         let buckets = vec![SmallVec::new(); BUCKETS];
         self.atomic.causality.history = Some(History {
             seed: self.keyspace.seed,

@@ -620,7 +620,7 @@ impl Raft {
         (self.followers.get(&id)).is_none_or(|it| it.awaited.is_none())
     }
 
-    fn peers(&self) -> smallvec::SmallVec<[VoterId; 8]> {
+    fn peers(&self) -> smallvec::SmallVec<VoterId, 8> {
         self.node.peers().map(|id| VoterId(id.get())).collect()
     }
 

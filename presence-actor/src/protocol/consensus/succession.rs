@@ -155,7 +155,7 @@ impl State {
         let shortfall = self.shortfall().filter(|it| {
             self.limits.voters.is_empty() && it.absent.iter().all(|it| self.has_voter_exited(it))
         });
-        shortfall.map(|it| it.absent.clone()).unwrap_or_default()
+        shortfall.map_or_default(|it| it.absent.clone())
     }
 
     fn has_voter_exited(&self, name: &NodeId) -> bool {

@@ -67,11 +67,7 @@ impl State {
     pub fn take_journal(&mut self) -> Journal {
         self.disk.taken_at = self.uptime.uptime();
         self.mark_taken_data();
-        self.replica
-            .journal
-            .as_mut()
-            .map(std::mem::take)
-            .unwrap_or_default()
+        self.replica.journal.as_mut().map_or_default(std::mem::take)
     }
 
     /// Records that all journals taken so far are on disk, in a file of `bytes` bytes.
@@ -203,8 +199,7 @@ impl State {
     pub(super) fn persistent_absence(&self) -> Duration {
         self.disk
             .absent_since
-            .map(|since| self.uptime.uptime().since(since))
-            .unwrap_or_default()
+            .map_or_default(|since| self.uptime.uptime().since(since))
     }
 
     /// Handles a peer's graceful leave. If this node persists all of the peer's data, no node needs

@@ -49,7 +49,7 @@ const MAX_RECIPIENTS: usize = 4;
 const MAX_DIRECT_ITEMS: u64 = 4;
 
 /// The peers to which the calling thread must send their frames.
-pub(crate) type Recipients = SmallVec<[Origin; MAX_RECIPIENTS]>;
+pub(crate) type Recipients = SmallVec<Origin, MAX_RECIPIENTS>;
 
 /// All peers by origin, and the nodes that are missing.
 #[derive(Debug, Default)]

@@ -88,7 +88,13 @@ impl Replica {
             written.0.push(Raw(pair[1]));
         }
         if observed.is_full() {
-            let fields: Vec<&[u8]> = written.0.chunks_exact(2).map(|pair| pair[0].0).collect();
+            let fields: Vec<&[u8]> = written
+                .0
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .map(|pair| pair[0].0)
+                .collect();
             self.remove_fields(key, &fields, now);
             observed = Observed::new(self.me);
         }

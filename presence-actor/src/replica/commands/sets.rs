@@ -172,8 +172,7 @@ impl Replica {
     pub fn smembers(&self, key: &[u8], now: WallMs) -> Result<Values> {
         Ok(self
             .members(key, now)?
-            .map(|set| set.list(&self.origins))
-            .unwrap_or_default())
+            .map_or_default(|set| set.list(&self.origins)))
     }
 
     /// `SISMEMBER key member`.

@@ -59,7 +59,7 @@ impl Replica {
         if stream.is_none() && !entry.creates_stream {
             return Ok(AtomicReply::Nil);
         }
-        let before = stream.map(StreamView::totals).unwrap_or_default();
+        let before = stream.map_or_default(StreamView::totals);
         let len = stream.map_or(0, StreamView::len);
         let last = stream.and_then(|stream| stream.all().next_back().map(|(name, _)| name));
         let Some(id) = self.entry_id(entry.id, before.last_id, last, now) else {

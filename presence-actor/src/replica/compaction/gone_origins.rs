@@ -110,9 +110,7 @@ impl Replica {
             (OwnedSlot::String, Some(key_state)) => key_state.string().entries.to_vec(),
             (OwnedSlot::Field(field), Some(key_state)) => {
                 let register = key_state.hash().and_then(|hash| hash.registers.get(field));
-                register
-                    .map(|register| register.entries.to_vec())
-                    .unwrap_or_default()
+                register.map_or_default(|register| register.entries.to_vec())
             }
         };
         let field = match slot {

@@ -221,7 +221,9 @@ impl ResweepQueue {
             Action::Hset { key, pairs, .. } => {
                 pairs
                     .0
-                    .chunks_exact(2)
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
                     .for_each(|pair| self.add(key.0, ScanPosition::Field(pair[0].0.into(), dot)));
             }
             Action::Expire { key, .. } => self.add(key.0, ScanPosition::Expiry),

@@ -158,7 +158,7 @@ impl PresenceIndex {
 
     pub(crate) fn occupancy(&self, topic: &[u8]) -> Occupancy {
         let entry = self.topics.get(topic);
-        entry.map(Topic::occupancy).unwrap_or_default()
+        entry.map_or_default(Topic::occupancy)
     }
 
     pub(crate) fn topic(&self, topic: &[u8]) -> Option<&Topic> {

@@ -106,7 +106,7 @@ impl SessionOptions {
 
     /// The options in a reference. A session without a login has none.
     pub fn of(reference: PresenceRef) -> Self {
-        reference.login().map(|it| it.options).unwrap_or_default()
+        reference.login().map_or_default(|it| it.options)
     }
 
     /// The reconnect window, if there is one.

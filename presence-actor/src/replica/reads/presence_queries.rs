@@ -269,8 +269,8 @@ impl<'a> PresenceQueries<'a> {
 }
 
 /// A name for a lookup, on the stack if it has a usual length.
-pub(super) fn concat(prefix: &[u8], rest: &[u8]) -> SmallVec<[u8; 96]> {
-    let mut name = SmallVec::from_slice(prefix);
-    name.extend_from_slice(rest);
+pub(super) fn concat(prefix: &[u8], rest: &[u8]) -> SmallVec<u8, 96> {
+    let mut name = SmallVec::from(prefix);
+    name.extend_from_slice_copy(rest);
     name
 }

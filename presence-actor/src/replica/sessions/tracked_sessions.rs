@@ -69,8 +69,7 @@ impl Replica {
     ) -> Result<Arc<OnceLock<Arc<Presences>>>> {
         Ok(self
             .fields(topic_key, now)?
-            .map(|hash| hash.cache(&self.origins))
-            .unwrap_or_default())
+            .map_or_default(|hash| hash.cache(&self.origins)))
     }
 
     /// Copies the entries of all present sessions, so that the remaining work needs no lock.

@@ -264,7 +264,7 @@ impl Keyspace {
         let seed = self.seed;
         self.update(key, authors, |state, ledger, mut tombstones| {
             let hash = state.hash_or_insert(seed);
-            for pair in pairs.0.chunks_exact(2) {
+            for pair in pairs.0.as_chunks::<2>().0 {
                 let (field, value) = (pair[0].0, pair[1].0);
                 hash.update(field, |field, register| {
                     let mut context = RegisterContext {

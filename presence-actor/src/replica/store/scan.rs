@@ -190,7 +190,7 @@ impl KeyState {
 /// The entries of a register after one, by origin and number: an entry that stays keeps its
 /// position or moves towards the end.
 fn entries_after(register: &Register, after: Option<Dot>) -> impl Iterator<Item = &Entry> {
-    let mut entries: SmallVec<[&Entry; 1]> = register
+    let mut entries: SmallVec<&Entry, 1> = register
         .entries
         .iter()
         .filter(|entry| after < Some(dot(entry)))

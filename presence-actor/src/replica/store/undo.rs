@@ -283,7 +283,7 @@ impl KeySaver<'_> {
 
     fn expiry(&mut self) {
         let mut copy = InlineVec::default();
-        let entries = self.state.map(KeyState::expiry).unwrap_or_default();
+        let entries = self.state.map_or_default(KeyState::expiry);
         for entry in entries {
             copy.push(*entry);
         }

@@ -145,9 +145,7 @@ fn measure_row(operation: Operation, colyseus: Option<&RefCell<Colyseus>>) -> St
     let theirs = theirs.map(Series::rate);
     let cells = ours.map(|ours| {
         let rate = ours.rate();
-        let ratio = theirs
-            .map(|theirs| format!("{:.2}x", rate / theirs))
-            .unwrap_or_default();
+        let ratio = theirs.map_or_default(|theirs| format!("{:.2}x", rate / theirs));
         format!("{rate:>8.2} {ratio:>6}")
     });
     let theirs = theirs.map_or_else(|| "-".to_owned(), |rate| format!("{rate:.2}"));

@@ -329,9 +329,7 @@ impl RedisPresence {
         let backend = self.backend();
         let replaces = if nx { None } else { Some(self.key_target(key)) };
         let call = |owner: &str| {
-            let seconds = seconds
-                .map(|seconds| seconds.to_string())
-                .unwrap_or_default();
+            let seconds = seconds.map_or_default(|seconds| seconds.to_string());
             backend
                 .key_script(&backend.scripts.set, owner, key)
                 .arg(value)
@@ -369,11 +367,8 @@ impl RedisPresence {
             let call = backend
                 .key_script(&backend.scripts.count, owner, key)
                 .arg([&[kind], name].concat());
-            call.arg(by.to_string()).arg(
-                seconds
-                    .map(|seconds| seconds.to_string())
-                    .unwrap_or_default(),
-            )
+            call.arg(by.to_string())
+                .arg(seconds.map_or_default(|seconds| seconds.to_string()))
         };
         let written = self.write(key, needed, replaces, call).await?;
         let total = written
@@ -415,14 +410,8 @@ impl RedisPresence {
         seconds: Option<i64>,
     ) -> Result<(bool, Option<Bytes>)> {
         let backend = self.backend();
-        let ttl = seconds
-            .map(|seconds| seconds.to_string())
-            .unwrap_or_default();
-        let tagged = |value: Option<&[u8]>| {
-            value
-                .map(|value| [b"=", value].concat())
-                .unwrap_or_default()
-        };
+        let ttl = seconds.map_or_default(|seconds| seconds.to_string());
+        let tagged = |value: Option<&[u8]>| value.map_or_default(|value| [b"=", value].concat());
         let call = backend
             .key_script(&backend.scripts.exchange, "", key)
             .arg(mode);
@@ -862,7 +851,7 @@ impl Presence for RedisPresence {
         let backend = self.begin_write()?;
         backend.limits.check_key(&key)?;
         backend.limits.check_values("hset", &args)?;
-        let fields: Vec<&[u8]> = args.chunks_exact(2).map(|pair| pair[0]).collect();
+        let fields: Vec<&[u8]> = args.as_chunks::<2>().0.iter().map(|pair| pair[0]).collect();
         let call = |owner: &str| {
             backend
                 .key_script(&backend.scripts.hset, owner, &key)
@@ -878,7 +867,9 @@ impl Presence for RedisPresence {
             .await?;
         // If a field is given twice, the last value wins.
         let values: BTreeMap<&[u8], &[u8]> = args
-            .chunks_exact(2)
+            .as_chunks::<2>()
+            .0
+            .iter()
             .map(|pair| (pair[0], pair[1]))
             .collect();
         let contribution = |value: &[u8]| OwnerShare::Value(Bytes::copy_from_slice(value));

@@ -60,7 +60,7 @@ impl RedisPresence {
         old: Option<&Bytes>,
         new: Option<Mark>,
     ) -> Result<()> {
-        let new = new.map(|it| it.encode()).unwrap_or_default();
+        let new = new.map_or_default(|it| it.encode());
         let old = old.map_or(&[][..], |it| it);
         self.replace_field(&marks_key(topic), &mark_field(player), old, &new)
     }

@@ -130,6 +130,6 @@ fn failure(reason: &dyn Display) -> ExitCode {
 }
 
 fn usage_error(reason: &dyn Display) -> ExitCode {
-    failure(reason);
+    let _ = failure(reason);
     ExitCode::from(2)
 }

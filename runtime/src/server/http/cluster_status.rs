@@ -45,7 +45,7 @@ pub(crate) fn serve_peers(node: Node) -> JoinSet<()> {
                 .and_then(|target| StatusQuery::parse(target).ok()?);
             request
                 .responder
-                .reply(query.map(|query| query.execute(&node)).unwrap_or_default());
+                .reply(query.map_or_default(|query| query.execute(&node)));
         };
         // This fails only if the node is stopping.
         if let Ok(_serving) = dispatcher.serve(STATUS_REQUEST, Arc::new(receiver)).await {

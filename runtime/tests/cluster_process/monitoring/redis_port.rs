@@ -167,6 +167,7 @@ fn setting_the_backend_password_stops_the_start_with_a_hint_about_resp_password(
 }
 
 /// A client that trusts only this certificate, if the handshake succeeds.
+#[expect(deprecated, reason = "the product uses this provider too")]
 pub(crate) fn connect_with_tls(
     port: SocketAddr,
     trusted: &rcgen::Certificate,

@@ -176,7 +176,7 @@ impl Server<'_> {
     }
 
     async fn update(&self, id: usize, guard: &Guard<Meta>) {
-        for version in 1.. {
+        for version in 1..usize::MAX {
             sleep(UPDATE_INTERVAL).await;
             self.session(id, |it| it.updates.push(Call::new(self.clock.now())));
             let result = guard.update(&(id, version)).await;

@@ -89,6 +89,7 @@ fn a_client_does_nothing_before_its_login_or_after_a_reset() {
 }
 
 #[test]
+#[expect(deprecated, reason = "the product uses this provider too")]
 fn a_port_with_a_certificate_takes_only_tls() {
     let (files, generated) = (
         tempfile::tempdir().unwrap(),

@@ -213,7 +213,7 @@ fn a_burst_of_20_000_messages_reaches_subscribers_that_read_afterwards() {
         world.run_for(secs(2));
         let expected: Vec<String> = (0..20_000).map(|n| n.to_string()).collect();
         for mut subscription in subscriptions {
-            assert!(drain_messages(&mut subscription) == expected);
+            assert_eq!(drain_messages(&mut subscription), expected);
         }
     });
 }

@@ -664,8 +664,7 @@ impl World {
                 .panics
                 .take()
                 .pop()
-                .map(|it| it.location)
-                .unwrap_or_default();
+                .map_or_default(|it| it.location);
             let message = format!("{} ({location})", panic_message(panic));
             (location, message)
         })

@@ -107,7 +107,7 @@ impl Incarnation {
             .publications
             .checked_sub(1)
             .and_then(|last| self.published.get(last));
-        let report = last.map(|(_, it)| it.clone()).unwrap_or_default();
+        let report = last.map_or_default(|(_, it)| it.clone());
         LiveNode {
             member: self.member.clone(),
             left: live.left,
@@ -225,7 +225,7 @@ impl Gossip {
     ) {
         self.bump_heartbeat();
         let published = &mut incarnations[self.me as usize].published;
-        let mut report = published.last().map(|it| it.1.clone()).unwrap_or_default();
+        let mut report = published.last().map_or_default(|it| it.1.clone());
         change(&mut report);
         published.push((self.heartbeats[self.me as usize], report));
     }

@@ -145,9 +145,8 @@ fn a_snapshot_chunk_fits_a_frame() {
     let mut world = without_logs(5);
     (0..5).for_each(|node| world.isolate(node));
     let (big, now) = (vec![b'v'; 1 << 20], world.now);
-    for node in 0..5 {
-        world.nodes[node]
-            .replica
+    for node in &mut world.nodes[..5] {
+        node.replica
             .set(Owner::SHARED, b"k", &big, None, now)
             .unwrap();
     }

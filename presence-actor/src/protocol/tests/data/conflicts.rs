@@ -203,12 +203,7 @@ const CONFLICTS: &[Conflict] = &[
 /// The key's contents in a compact notation.
 fn describe_key(node: &State, now: WallMs) -> String {
     let text = |bytes: bytes::Bytes| String::from_utf8_lossy(&bytes).into_owned();
-    let mut description = node
-        .get(KEY, now)
-        .ok()
-        .flatten()
-        .map(text)
-        .unwrap_or_default();
+    let mut description = node.get(KEY, now).ok().flatten().map_or_default(text);
     let mut inner: Vec<String> = node
         .smembers(KEY, now)
         .unwrap_or_default()

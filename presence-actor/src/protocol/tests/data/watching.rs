@@ -93,8 +93,7 @@ fn describe(change: &Change) -> String {
     let field = change
         .field
         .as_ref()
-        .map(|field| format!(" {}", text(field)))
-        .unwrap_or_default();
+        .map_or_default(|field| format!(" {}", text(field)));
     let values = if change.old.is_none() && change.new.is_none() {
         String::new()
     } else {

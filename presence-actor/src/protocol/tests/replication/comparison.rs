@@ -128,9 +128,9 @@ fn a_counter_converges_after_its_tombstone_has_expired() {
 #[test]
 fn a_counter_converges_after_its_tombstone_was_evicted() {
     let mut world = deleted_in_a_partition(&Limits::default());
-    for node in 0..2 {
-        assert_eq!(world.nodes[node].replica.keyspace.tombstones.evict(0), 1);
-        world.nodes[node].replica.limits.oplog_bytes = 0;
+    for node in &mut world.nodes[..2] {
+        assert_eq!(node.replica.keyspace.tombstones.evict(0), 1);
+        node.replica.limits.oplog_bytes = 0;
     }
     world.run_rounds(1);
     heal(&mut world);

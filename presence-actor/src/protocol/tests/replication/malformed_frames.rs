@@ -558,13 +558,12 @@ fn a_fast_clock_on_a_peer_does_not_expire_keys_early() {
             .unwrap();
         world.nodes[2].handle_time(now);
         world.flush();
-        for node in 0..2 {
-            assert_eq!(world.nodes[node].ttl(b"w", now).unwrap().as_seconds(), 30);
-            world.nodes[node]
-                .replica
+        for node in &mut world.nodes[..2] {
+            assert_eq!(node.ttl(b"w", now).unwrap().as_seconds(), 30);
+            node.replica
                 .set(Owner::SHARED, b"m", b"v", Some(5), now)
                 .unwrap();
-            assert_eq!(world.nodes[node].ttl(b"m", now).unwrap().as_seconds(), 5);
+            assert_eq!(node.ttl(b"m", now).unwrap().as_seconds(), 5);
         }
         world.advance(29_000);
         world.flush();

@@ -159,7 +159,7 @@ fn no_step_visits_more_entries_as_topics_and_sessions_grow() {
 #[test]
 fn huge_keys_end_a_page_early_and_a_lost_cursor_is_reported() {
     let mut world = World::new(1);
-    let fields = [b'a', b'b'].map(|last| {
+    let fields = b"ab".map(|last| {
         let key = [vec![b'x'; 1024 * 1024], vec![last]].concat();
         track(&mut world, 0, "lobby", &key)
     });

@@ -278,7 +278,7 @@ proptest! {
                 2 if number < sessions.len() => drop(sessions.swap_remove(number)),
                 _ => {
                     let (stream, seen) = &mut streams[number % 2];
-                    for count in stream.try_recv().map(|it| it.counts).unwrap_or_default() {
+                    for count in stream.try_recv().map_or_default(|it| it.counts) {
                         let old = if count.sessions == 0 {
                             Some(seen.remove(&count.topic).expect("it was occupied"))
                         } else {

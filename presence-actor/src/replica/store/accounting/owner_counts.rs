@@ -20,7 +20,7 @@ const MAX_UNCOUNTED_ITEMS: usize = if cfg!(test) { 1 } else { 64 };
 
 /// The sorted origins of an item's entries, each with its owner's visibility class. Empty when
 /// one of the entries is shared, or there is none.
-pub(crate) type Owners = SmallVec<[(OriginIx, Owner); 2]>;
+pub(crate) type Owners = SmallVec<(OriginIx, Owner), 2>;
 
 /// How many items of a key have each set of [`Owners`]; `None` until the key is large.
 #[derive(Debug, Default)]

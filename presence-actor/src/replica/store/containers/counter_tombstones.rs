@@ -302,7 +302,7 @@ impl<'a> TombstoneKey<'a> {
     const NO_FIELD: u32 = u32::MAX;
 
     /// The owner, the length of the field, the field and the key, as one name.
-    fn encode(self) -> SmallVec<[u8; 64]> {
+    fn encode(self) -> SmallVec<u8, 64> {
         let field_len = self
             .field
             .map_or(Self::NO_FIELD, |field| field.len() as u32);
@@ -313,7 +313,7 @@ impl<'a> TombstoneKey<'a> {
             self.field.unwrap_or_default(),
             self.key,
         ] {
-            name.extend_from_slice(part);
+            name.extend_from_slice_copy(part);
         }
         name
     }

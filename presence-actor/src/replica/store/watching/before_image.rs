@@ -249,9 +249,7 @@ impl BeforeImage {
         let visible = state.and_then(|state| VisibleKey::new(state, authors));
         let mut appeared = Vec::new();
         if self.is_complete {
-            let now = visible
-                .map(|visible| visible.slots(authors))
-                .unwrap_or_default();
+            let now = visible.map_or_default(|visible| visible.slots(authors));
             appeared = now
                 .into_iter()
                 .filter(|(slot, _)| !self.slots.contains_key(slot))

@@ -17,7 +17,7 @@ pub(crate) struct FollowerId(u32);
 pub(crate) struct Followers {
     queues: Slab<Invalidations>,
     /// By tracking key, in ascending order.
-    follows: SegmentedMap<SmallVec<[FollowerId; 4]>>,
+    follows: SegmentedMap<SmallVec<FollowerId, 4>>,
 }
 
 impl Followers {

@@ -224,7 +224,7 @@ impl PresenceWatches {
     }
 
     pub(crate) fn take_stale(&mut self) -> Vec<StaleEntry> {
-        self.stale.as_mut().map(std::mem::take).unwrap_or_default()
+        self.stale.as_mut().map_or_default(std::mem::take)
     }
 
     /// Reports that a topic's counts have changed.

@@ -440,7 +440,9 @@ impl Watches {
             Action::Hset { key, pairs, .. } => {
                 pairs
                     .0
-                    .chunks_exact(2)
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
                     .for_each(|pair| touch(key.0, WatchedSlot::Field(pair[0].0.into())));
             }
             Action::Hdel { key, fields, .. } => {

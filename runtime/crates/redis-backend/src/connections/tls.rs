@@ -29,6 +29,7 @@ pub(crate) struct TlsFiles {
 
 impl TlsFiles {
     pub(super) fn connector(&self) -> Result<TlsConnector, String> {
+        #[expect(deprecated, reason = "the other provider takes minutes to compile")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()

@@ -501,7 +501,7 @@ impl LeaseManager {
                     .arg(&item.share);
                 call = call.arg(item.seq.to_string());
                 let until = item.expiry.and_then(|deadline| deadline.at);
-                call = call.arg(until.map(|at| at.to_string()).unwrap_or_default());
+                call = call.arg(until.map_or_default(|at| at.to_string()));
                 call = call.arg(item.expiry.map_or(0, |deadline| deadline.seq).to_string());
             }
             self.is_gap_due = true;

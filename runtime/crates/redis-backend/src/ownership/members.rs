@@ -183,14 +183,16 @@ pub(crate) async fn fetch(
             .await?,
     )?;
     let mut members = response
-        .chunks_exact(3)
+        .as_chunks::<3>()
+        .0
+        .iter()
         .map(parse_member)
         .collect::<Result<Vec<_>, _>>()?;
     members.sort_by(|a, b| a.0.cmp(&b.0));
     Ok(members)
 }
 
-fn parse_member(fields: &[Value]) -> Result<(RedisMember, MemberState), RedisFault> {
+fn parse_member(fields: &[Value; 3]) -> Result<(RedisMember, MemberState), RedisFault> {
     let decode = |value: &Value| {
         let text = reply::bulk(value.clone())?.unwrap_or_default();
         Ok::<_, RedisFault>(String::from_utf8_lossy(&text).into_owned())

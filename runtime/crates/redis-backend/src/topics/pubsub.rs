@@ -575,7 +575,7 @@ impl PubSubConnection {
             let mut sink = ping_sink.clone();
             async move {
                 let pong = sink.ping::<redis::Value>().await;
-                pong.map(|_| callers).unwrap_or_default()
+                pong.map_or_default(|_| callers)
             }
         });
         let filling = executor::spawn(async move { queue.fill(stream, answered).await });

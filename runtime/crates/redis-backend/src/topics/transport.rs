@@ -435,7 +435,7 @@ impl RedisTransport {
         let mut directory = self.directory.lock();
         let mut previous = directory.peers.remove(&node);
         let same = previous.take_if(|peer| peer.origin == origin);
-        let mut promptness = same.map(|peer| peer.promptness).unwrap_or_default();
+        let mut promptness = same.map_or_default(|peer| peer.promptness);
         if let Some(round) = answered {
             promptness.handle_answer(round, Instant::now());
         }

@@ -82,13 +82,13 @@ impl CommandSpec {
         &self,
         prefix: &[u8],
         args: Args<'a>,
-        buffer: &'a mut SmallVec<[u8; 256]>,
+        buffer: &'a mut SmallVec<u8, 256>,
     ) -> Argv<'a> {
         for index in self.key_indexes(args) {
-            buffer.extend_from_slice(prefix);
-            buffer.extend_from_slice(args[index]);
+            buffer.extend_from_slice_copy(prefix);
+            buffer.extend_from_slice_copy(args[index]);
         }
-        let mut stored = Argv::from_slice(args);
+        let mut stored = Argv::from(args);
         let mut rest = &buffer[..];
         for index in self.key_indexes(args) {
             (stored[index], rest) = rest.split_at(prefix.len() + args[index].len());

@@ -121,7 +121,9 @@ impl PemFiles {
                 &why,
             )
         })?;
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        #[expect(deprecated, reason = "the other provider takes minutes to compile")]
+        let provider = Arc::new(ring::default_provider());
+        let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .and_then(|config| {
                 config

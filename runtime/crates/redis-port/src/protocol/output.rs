@@ -125,7 +125,7 @@ impl OutputBuffer {
             }
             Some(_) => {
                 let pieces = self.pieces().take(MAX_PIECES_PER_WRITE);
-                let slices: SmallVec<[_; 16]> = pieces.map(IoSlice::new).collect();
+                let slices: SmallVec<_, 16> = pieces.map(IoSlice::new).collect();
                 stream.poll_write_vectored(context, &slices)
             }
         };

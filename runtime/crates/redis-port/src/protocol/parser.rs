@@ -24,7 +24,7 @@ const MAX_DIGITS: usize = 18;
 const MIN_READ_BYTES: usize = 2048;
 
 /// The command name and arguments of one request.
-pub(crate) type Argv<'a> = SmallVec<[&'a [u8]; 8]>;
+pub(crate) type Argv<'a> = SmallVec<&'a [u8], 8>;
 
 /// Limits on a client's input.
 #[derive(Debug, Clone, Copy)]

@@ -22,8 +22,8 @@ pub(super) struct Host<'a> {
 /// A command's name and arguments, copied out of the Lua heap.
 #[derive(Default)]
 struct CommandLine {
-    bytes: SmallVec<[u8; 256]>,
-    lengths: SmallVec<[usize; 8]>,
+    bytes: SmallVec<u8, 256>,
+    lengths: SmallVec<usize, 8>,
 }
 
 impl Host<'_> {
@@ -142,7 +142,7 @@ impl CommandLine {
     }
 
     fn push(&mut self, word: &[u8]) {
-        self.bytes.extend_from_slice(word);
+        self.bytes.extend_from_slice_copy(word);
         self.lengths.push(word.len());
     }
 

@@ -81,7 +81,7 @@ fn broadcast_options(filter: &SocketFilter) -> Option<BroadcastOptions> {
     options.except = to_rooms(filter.except.clone()).into();
     if let Some(rooms) = &filter.to {
         options.rooms = to_rooms(rooms.clone()).into();
-        return Some(options).filter(|_| !rooms.is_empty());
+        return (!rooms.is_empty()).then_some(options);
     }
     Some(options)
 }

@@ -93,8 +93,7 @@ impl CliNode for ClusterNode {
         let resp = self
             .node
             .resp_address()
-            .map(|address| format!(" resp={address}"))
-            .unwrap_or_default();
+            .map_or_default(|address| format!(" resp={address}"));
         Ok(format!(
             "{} {} cluster={} members={} by={by}{resp}",
             me.node,

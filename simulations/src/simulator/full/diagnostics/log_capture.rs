@@ -79,7 +79,7 @@ impl LogCapture {
             (EntryKind::Node, message)
         } else {
             let span = self.spans.parent(event.parent(), event.is_contextual());
-            let text = span.map(|it| it.prefix()).unwrap_or_default() + &message + &fields;
+            let text = span.map_or_default(|it| it.prefix()) + &message + &fields;
             match level {
                 Level::DEBUG => (EntryKind::Debug, text),
                 Level::INFO => (EntryKind::Log, text),

@@ -286,8 +286,7 @@ impl<'a> Anomalies<'a> {
         let had: BTreeMap<Origin, u64> = since
             .running()
             .next()
-            .map(|(_, observed)| observed.vector.clone())
-            .unwrap_or_default();
+            .map_or_default(|(_, observed)| observed.vector.clone());
         let after = self
             .history
             .samples

@@ -286,9 +286,7 @@ fn check_no_starvation(
             .iter()
             .find(|(request, command)| is_blocking(command) && waits(request));
         verdict.check(waiter.is_none(), until, || {
-            let waiter = waiter
-                .map(|(request, _)| describe(request))
-                .unwrap_or_default();
+            let waiter = waiter.map_or_default(|(request, _)| describe(request));
             format!(
                 "{element:?} has been in {key:?} since {at} ms, while a blocking pop is still \
                  waiting: {waiter}"

@@ -29,8 +29,7 @@ pub(crate) fn check(history: &History) -> Verdict {
                 let message = copy
                     .misfit
                     .as_ref()
-                    .map(|(_, message)| message.as_str())
-                    .unwrap_or_default();
+                    .map_or_default(|(_, message)| message.as_str());
                 format!(
                     "client {} on n{} watches {}, and received an inconsistent change: {message}",
                     copy.client, copy.node, copy.key

@@ -223,7 +223,7 @@ fn both_sides_of_a_partition_accept_writes_and_converge_after_it_heals() {
             && world.state_of(3, 0) == Some(MemberState::Down)
     });
     world.run_for(5_000);
-    assert!(world.probe(0).unwrap().linked.len() == 1);
+    assert_eq!(world.probe(0).unwrap().linked.len(), 1);
     world.sadd(0, "lobby", "alice");
     world.sadd(4, "lobby", "bob");
     world.run_for(1_000);

@@ -47,7 +47,7 @@ impl Fetched {
         let copy = self.copy.map(|copy| (copy.sequence, copy.snapshot));
         let snapshots = copy.into_iter().chain(full.as_ref().and_then(decode_full));
         let latest = snapshots.max_by_key(|(sequence, _)| *sequence);
-        latest.map(|(_, snapshot)| snapshot).unwrap_or_default()
+        latest.map_or_default(|(_, snapshot)| snapshot)
     }
 
     /// What all nodes have. It may be older than the copies, so only an operator may choose it.

@@ -46,7 +46,7 @@ impl ActorRouter {
 async fn watch(caller: Weak<ActorCell>, target: String, interval: Duration) -> Infallible {
     sleep(interval).await;
     let Some(caller) = caller.upgrade() else {
-        return future::pending().await;
+        future::pending::<Infallible>().await
     };
     let (services, name) = (
         &caller.kind.services,
@@ -61,7 +61,7 @@ async fn watch(caller: Weak<ActorCell>, target: String, interval: Duration) -> I
             && let Some(path) = find_path(services, &target, &name)
         {
             report(services, &name, &path);
-            return future::pending().await;
+            future::pending::<Infallible>().await;
         }
     }
 }

@@ -45,7 +45,7 @@ impl PlacementClaim {
 
     /// The term for an actor that falls asleep.
     pub(in crate::actors) fn sleeping_term(alarm: Option<WallMs>) -> Box<str> {
-        let time = alarm.map(|at| at.0.to_string()).unwrap_or_default();
+        let time = alarm.map_or_default(|at| at.0.to_string());
         format!("{SLEEPING_TERM}{time}").into()
     }
 

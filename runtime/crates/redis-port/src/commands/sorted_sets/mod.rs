@@ -117,9 +117,9 @@ fn zadd(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let scores = pairs
         .iter()
         .map(|[score, _]| parse_score_arg(score))
-        .collect::<RespResult<SmallVec<[Score; 1]>>>()?;
-    let texts: SmallVec<[String; 1]> = scores.iter().map(Score::to_string).collect();
-    let fields: SmallVec<[&[u8]; 2]> = pairs
+        .collect::<RespResult<SmallVec<Score, 1>>>()?;
+    let texts: SmallVec<String, 1> = scores.iter().map(Score::to_string).collect();
+    let fields: SmallVec<&[u8], 2> = pairs
         .iter()
         .zip(&texts)
         .flat_map(|([_, member], text)| [member, text.as_bytes()])

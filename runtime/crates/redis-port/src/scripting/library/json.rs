@@ -471,7 +471,7 @@ impl Decoder<'_> {
 
 /// Decodes `\uXXXX`, or two of them that form a surrogate pair. Returns the length of the input too.
 fn unescape_unicode(text: &[u8]) -> Option<(char, usize)> {
-    let units = text.chunks_exact(6).map_while(|escape| {
+    let units = text.as_chunks::<6>().0.iter().map_while(|escape| {
         let mut digits = escape.strip_prefix(b"\\u")?.iter();
         digits.try_fold(0, |unit: u16, digit| {
             Some(unit << 4 | char::from(*digit).to_digit(16)? as u16)

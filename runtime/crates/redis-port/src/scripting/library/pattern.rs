@@ -29,7 +29,7 @@ pub(super) struct Matcher<'a> {
     pattern: &'a [u8],
     is_anchored: bool,
     /// Those of the last match.
-    pub(super) captures: SmallVec<[Capture; 4]>,
+    pub(super) captures: SmallVec<Capture, 4>,
     depth: usize,
     meter: Meter,
 }
