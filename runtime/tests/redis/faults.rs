@@ -161,8 +161,7 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
         let mut lobby = b
             .smembers("lobby")
             .await
-            .map(|members| members.to_vec())
-            .unwrap_or_default();
+            .map_or_default(|members| members.to_vec());
         lobby.sort();
         lobby == ["alice", "bob"]
             && b.get("players")

@@ -124,7 +124,7 @@ fn a_renamed_key_of_each_type_reaches_other_nodes_with_its_expiry() {
                 .is_ok_and(|value| value.is_some_and(|it| it == "7"))
         });
         let list = block_on(presence.lrange("new-list", 0, -1)).unwrap();
-        assert!(list == (0..4).map(large).collect::<Vec<_>>());
+        assert!(list == (0..4).map(large).collect::<Vec<_>>(), "it differs");
         assert_eq!(block_on(presence.scard("new-set")).unwrap(), 4);
         assert_eq!(block_on(presence.hlen("new-hash")).unwrap(), 4);
     }
@@ -159,7 +159,10 @@ fn setting_every_element_of_a_list_takes_a_linear_number_of_operations() {
     let operations = node.stats().presence.local_ops - before;
     assert!((400..=810).contains(&operations), "{operations}");
     let list = block_on(node.presence().lrange("list", 0, -1)).unwrap();
-    assert!(list == (0..200).map(|n| format!("x{n}")).collect::<Vec<_>>());
+    assert!(
+        list == (0..200).map(|n| format!("x{n}")).collect::<Vec<_>>(),
+        "it differs"
+    );
 }
 
 #[test]

@@ -231,7 +231,7 @@ fn the_console_replies_in_order_and_survives_invalid_input() {
         1,
         "a key over its limit is an error"
     );
-    assert!(stat(&mut node, "keys") == 0);
+    assert_eq!(stat(&mut node, "keys"), 0);
 }
 
 fn stat(node: &mut Node, name: &str) -> u64 {

@@ -35,7 +35,7 @@ fn a_subscriber_that_stops_reading_blocks_no_thread_and_later_gets_every_message
             ":4"
         );
         for client in &mut reading {
-            assert!(next_message(client) == message(number));
+            assert!(next_message(client) == message(number), "it differs");
         }
     }
     for client in &mut stalled {

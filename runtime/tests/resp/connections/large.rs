@@ -84,7 +84,10 @@ fn a_large_binary_message_keeps_its_place_between_small_ones() {
         publisher.send(wire::encode_command(&[b"PUBLISH", &b"news"[..], payload]));
     }
     for payload in payloads {
-        assert!(subscriber.read_frame().unwrap().items().pop() == Some(wire::Frame::Bulk(payload)));
+        assert!(
+            subscriber.read_frame().unwrap().items().pop() == Some(wire::Frame::Bulk(payload)),
+            "it differs"
+        );
     }
 }
 
