@@ -34,7 +34,7 @@ NF { last_line = $0 }
     test = ""
 }
 
-# cargo: `Running tests/suite.rs (target/debug/deps/suite-0123)`
+# cargo: `Running tests/suite.rs (target/debug/build/package/0123/out/suite-0123)`
 /^ +Running .*\)$/ {
     suite = $NF
     gsub(/.*\/|-[0-9a-f]+\)$/, "", suite)

@@ -225,13 +225,14 @@ fn set_timers(command: &mut Command, timers: BTreeMap<&str, &str>) {
 }
 
 /// Cargo passes the path to the tests that it runs. Without cargo, the binary is found beside the
-/// directory `deps`, which holds the running test.
+/// directory `build`, which holds the running test.
 fn program_path() -> PathBuf {
     if let Some(path) = env::var_os("CARGO_BIN_EXE_headcount") {
         return path.into();
     }
     let test = env::current_exe().unwrap();
-    let path = test.parent().unwrap().with_file_name("headcount");
+    let build = test.ancestors().find(|it| it.ends_with("build")).unwrap();
+    let path = build.with_file_name("headcount");
     path.with_extension(env::consts::EXE_EXTENSION)
 }
 
