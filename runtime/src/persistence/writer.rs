@@ -184,8 +184,10 @@ impl DiskWriter {
         {
             let was_healthy = self.failure.is_none();
             self.write_once().await;
-            // The append failed, but a rewrite may still succeed for the waiting callers.
+            // The append failed, but a rewrite may still succeed for the waiting callers. That holds even
+            // if one has just failed, because appends no longer take its space.
             if was_healthy && self.failure.is_some() {
+                self.retry_at = None;
                 self.write_once().await;
             }
             self.reply_to_waiters();
