@@ -513,7 +513,8 @@ fn no_later_start_waits_for_a_lost_disk() {
 #[test]
 #[ignore = "slow"]
 fn the_larger_side_wins_with_random_lengths_orders_and_new_names_on_both_sides() {
-    for seed in seeds(0..3) {
+    let reason = "a node of the smaller side gets the other side's claim first";
+    for seed in seeds_with(0..3, &[(7, reason)]) {
         let simulation = if seed % 3 == 0 {
             cluster::<false>(seed, 8)
         } else {

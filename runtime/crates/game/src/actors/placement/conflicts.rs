@@ -123,7 +123,7 @@ impl Conflict {
             // A host that has not answered would have voted for its own claim.
             let lacks_a_vote = !votes.contains_key(&it.node);
             let side = votes_for(it);
-            let proceeded_at = side.iter().filter_map(|vote| vote.proceeded_at).max();
+            let proceeded_at = side_proceeded_at(&side, votes.get(&it.node));
             let oldest = side.iter().map(|vote| Reverse(vote.started_at)).max();
             let members = || side.iter().filter_map(|vote| vote.membership);
             let has_kept_majority =
@@ -145,7 +145,7 @@ impl Conflict {
         let expected = votes.values().map(|vote| vote.nodes).max()?;
         let side = votes_for(winner);
         let host = &winner.node;
-        let reason = if side.iter().all(|vote| vote.proceeded_at < latest) {
+        let reason = if side_proceeded_at(&side, votes.get(host)) < latest {
             format!("its side has proceeded without the side of {host}")
         } else {
             format!(
@@ -215,6 +215,20 @@ impl Conflict {
             .max()
             .unwrap_or(claim.epoch)
     }
+}
+
+/// When the side of a claim last proceeded, given the votes for it and that of its host.
+///
+/// A claim that is made during the heal can reach a node of its own side after the other claim, for
+/// which that node then votes. So a host that was running at the time speaks for its side.
+fn side_proceeded_at(side: &[&Vote], host: Option<&Vote>) -> Option<u64> {
+    let host = host.filter(|host| side.iter().any(|it| std::ptr::eq(*it, *host)));
+    let confirmed = |at: u64| match host {
+        Some(host) if host.started_at < at => host.proceeded_at,
+        Some(_) | None => Some(at),
+    };
+    let times = side.iter().filter_map(|vote| vote.proceeded_at);
+    times.filter_map(confirmed).max()
 }
 
 /// Makes this node vote, whether or not it hosts actors.
