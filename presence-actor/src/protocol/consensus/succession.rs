@@ -22,6 +22,7 @@ use super::election::Participant;
 use super::losses::Exit;
 use crate::format::consensus::{Availability, Configuration, Role, VoterId};
 use crate::protocol::State;
+use crate::protocol::peers::Peer;
 use crate::types::home_requires::HomeRequires;
 
 /// How long a side waits for a leader before it proceeds with `home_requires = "any"`.
@@ -29,6 +30,9 @@ const PROCEED_DELAY: Duration = Duration::from_secs(30);
 
 /// How long half of the voters wait for a link to the others while those are Up.
 const RELINK_DELAY: Duration = Duration::from_secs(1);
+
+/// A link that has been silent for so long was not merely closed, and is not awaited.
+const MAX_RELINK_SILENCE: Duration = Duration::from_secs(3);
 
 /// Who may propose a generation.
 #[derive(Debug)]
@@ -130,14 +134,21 @@ impl State {
                     && (promised == generation || promised.proposed_by() == leader.origin)
             })
         };
-        let is_relinking = |(id, name): (&VoterId, &NodeId)| {
-            !takes_part(*id, name) && self.is_up(name) && self.time_without_leader() < RELINK_DELAY
-        };
+        let is_relinking =
+            |(id, name): (&VoterId, &NodeId)| !takes_part(*id, name) && self.may_relink(name);
         (self.limits.voters.is_empty()
             && leader.suitability.is_available
             && self.configurations().all(|it| it.is_half(takes_part))
             && !(self.configurations().flat_map(Configuration::all_voters)).any(is_relinking))
         .then_some(leader.origin)
+    }
+
+    fn may_relink(&self, name: &NodeId) -> bool {
+        let is_silent =
+            |it: &Peer| it.member.node == *name && self.peers.silence_of(it) >= MAX_RELINK_SILENCE;
+        self.is_up(name)
+            && self.time_without_leader() < RELINK_DELAY
+            && !self.peers.values().any(is_silent)
     }
 
     /// The voters without which no generation starts, unless they have exited.

@@ -148,6 +148,11 @@ impl Peers {
             || self.is_excluded(peer.member.origin())
     }
 
+    /// For how long a peer has sent nothing, while this node was running.
+    pub(crate) fn silence_of(&self, peer: &Peer) -> Duration {
+        self.requests.silence_of(peer)
+    }
+
     /// Whether an overdue peer sends nothing at all. No subscription waits for it, whatever the
     /// settings, because it would only delay the gap.
     fn seems_paused(&self, peer: &Peer) -> bool {
