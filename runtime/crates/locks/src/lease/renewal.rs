@@ -236,7 +236,8 @@ impl Leases {
         term.ok_or(Error::Closed)
     }
 
-    /// Whether the term's lease exists in the local replica.
+    /// Whether the term's lease exists in the local replica, and its holder has not exited. A takeover
+    /// then need not wait for the revocation.
     pub fn is_lease_visible(&self, term: &str) -> bool {
         let exists = self.store.exists(lease_key(term)) == Ok(1);
         // A renewal on one side of a partition survives a revocation on the other, so list the term
@@ -244,7 +245,7 @@ impl Leases {
         if exists {
             self.relist(term);
         }
-        exists
+        exists && !self.has_holder_exited(term, None)
     }
 
     /// Whether a term has ended. Unless its holder has exited, this asks the leader, because a new lease
