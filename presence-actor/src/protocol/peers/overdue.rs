@@ -148,9 +148,10 @@ impl Peers {
             || self.is_excluded(peer.member.origin())
     }
 
-    /// For how long a peer has sent nothing, while this node was running.
+    /// For how long a peer has sent nothing, on any link.
     pub(crate) fn silence_of(&self, peer: &Peer) -> Duration {
-        self.requests.silence_of(peer)
+        let last = peer.link.last_frame_at.max(peer.earlier_frame_at);
+        Duration::from_millis(self.requests.updated_at.since_ms(last))
     }
 
     /// Whether an overdue peer sends nothing at all. No subscription waits for it, whatever the

@@ -66,6 +66,8 @@ pub(crate) struct Peer {
     pub(crate) up: bool,
     /// When it was last marked Down.
     pub(crate) down_since: Uptime,
+    /// When the last frame arrived on a link that has ended.
+    pub(crate) earlier_frame_at: WallMs,
     /// Whether it is Down, and no longer counts as a possible side of a partition.
     pub(crate) is_presumed_dead: bool,
     pub(crate) link: PeerLink,
@@ -206,6 +208,7 @@ impl Peer {
             member,
             up: false,
             down_since: Uptime::default(),
+            earlier_frame_at: WallMs::default(),
             is_presumed_dead: false,
             link: PeerLink::default(),
             has_been_linked: false,
@@ -394,6 +397,7 @@ impl Peer {
 
     /// Discards the state of the link. Returns how many queued messages are dropped.
     pub(crate) fn reset_link(&mut self) -> u64 {
+        self.earlier_frame_at = self.earlier_frame_at.max(self.link.last_frame_at);
         self.link = PeerLink::default();
         self.outbox.handle_link_down()
     }

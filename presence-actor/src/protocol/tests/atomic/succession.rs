@@ -147,6 +147,21 @@ fn the_half_with_the_leader_continues_and_the_other_refuses() {
 }
 
 #[test]
+fn a_tie_waits_for_a_link_that_was_closed_but_not_for_one_that_was_silent() {
+    for (silent_rounds, is_broken) in [(0, false), (20, true)] {
+        let mut world = cluster(2);
+        assert_eq!(at_once(&mut world, 1), number(1));
+        for _ in 0..silent_rounds {
+            world.advance(200);
+            world.gossip(0);
+        }
+        world.cut(0, 1);
+        world.run_rounds_on(&[0], 1);
+        assert_eq!(world.nodes[0].is_leader(), is_broken);
+    }
+}
+
+#[test]
 fn a_former_leader_breaks_no_tie() {
     let mut world = cluster(4);
     partition(&mut world, &[0], &[1, 2, 3]);
