@@ -11,7 +11,7 @@ import { promisify } from "node:util";
 import { freePorts } from "../harness/ports.mjs";
 
 /** They are installed only here, because no other test needs them. */
-const PACKAGES = "next@16.5.3 react@19 react-dom@19 vite@6.4.6 vitest@3.2.7 jest@30.5.2";
+const PACKAGES = "next@16.5.3 react@19 react-dom@19 vite@8.4.6 vitest@5.1.2 jest@30.5.2";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const manual = fs.readFileSync(path.join(root, "docs/guides/nodejs/development.md"), "utf8");
@@ -107,7 +107,7 @@ describe("development tools", { skip: !process.env.HEADCOUNT_LONG && "needs HEAD
   for (const pool of ["forks", "threads"]) {
     test(`Vitest runs tests in parallel ${pool}, with fake timers`, async () => {
       writeTests("vitest", "mjs", (text) => `${text}\nbeforeEach(() => void vi.useFakeTimers());`);
-      const flags = `--globals --pool=${pool} --minWorkers=4 --maxWorkers=4 --testTimeout=120000 --hookTimeout=120000`;
+      const flags = `--globals --pool=${pool} --maxWorkers=4 --testTimeout=120000 --hookTimeout=120000`;
       assert.match(await run(`npx vitest run --dir vitest ${flags}`), /Tests +4 passed/);
     });
   }
