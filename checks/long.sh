@@ -365,14 +365,9 @@ long_dependencies() {
 
 long_install() {
     needs "installation" git node npm redis-server || return
-    # npm 12 is the first that refuses git dependencies by default. It needs a newer Node than the package does.
-    local PATH=$tools/npm-12/node_modules/.bin:$tools/node-24/bin:$PATH
-    if has micromamba; then
-        step "install Node 24" micromamba create --yes --prefix "$tools/node-24" --channel conda-forge nodejs=24
-        step "install npm 12" npm install --prefix "$tools/npm-12" --no-audit --no-fund npm@12
-    elif [ "$(npm --version | cut -d. -f1)" -lt 12 ]; then
-        add_to_summary "SKIPPED        installation with npm 12: install it, or micromamba"
-    fi
+    # npm 12 is the first that refuses git dependencies by default, and Node 26 comes with npm 11.
+    local PATH=$tools/npm-12/node_modules/.bin:$PATH
+    step "install npm 12" npm install --prefix "$tools/npm-12" --no-audit --no-fund npm@12
     step "installation, in each way" runtime/tests/install/run
 }
 

@@ -1,9 +1,5 @@
 // Handles: what a call returns for something that stays active, and the ways to end it.
 
-// Node.js has these symbols from 20.5, but not in a test runner's own context.
-for (const name of ["dispose", "asyncDispose"])
-  if (!(name in Symbol)) Object.defineProperty(Symbol, name, { value: Symbol.for(`nodejs.${name}`) });
-
 /** Anything that stays active until `end` is called. */
 export interface Ending {
   end(): void;

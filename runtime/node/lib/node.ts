@@ -136,9 +136,8 @@ export class Node extends EventEmitter<NodeEvents> {
   readonly #dispatcher: Dispatcher;
   /** The work that `leave` waits for. */
   readonly #delays = new Set<Promise<unknown>>();
-  #resolveWasReady: (() => void) | undefined;
   /** Resolves with the first call of `ready` that succeeds. */
-  readonly #wasReady = new Promise<void>((resolve) => (this.#resolveWasReady = resolve));
+  readonly #wasReady = Promise.withResolvers<undefined>();
   #leaving?: Promise<string>;
   readonly #forgetProcess: () => void;
 
@@ -210,7 +209,7 @@ export class Node extends EventEmitter<NodeEvents> {
     const call = nextCallId();
     native.ready(this.#id, call);
     const source = (await this.#dispatcher.waitFor(call)) as string;
-    this.#resolveWasReady?.();
+    this.#wasReady.resolve(undefined);
     return source;
   }
 
@@ -220,7 +219,7 @@ export class Node extends EventEmitter<NodeEvents> {
    */
   async readyWithoutDelay(): Promise<void> {
     this.#dispatcher.throwIfClosed();
-    await Promise.race([this.ready(), this.#wasReady]);
+    await Promise.race([this.ready(), this.#wasReady.promise]);
   }
 
   /** Returns the members that are up or down, with this node first. */

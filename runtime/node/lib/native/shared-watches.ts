@@ -42,9 +42,8 @@ class SharedWatch {
   readonly #listeners = new Map<number, WatchListener>();
   /** Kept until the next change. */
   #snapshot = "";
-  #resolveOpened: (() => void) | undefined;
   /** Resolves with the first snapshot. */
-  readonly #opened = new Promise<void>((resolve) => (this.#resolveOpened = resolve));
+  readonly #opened = Promise.withResolvers<undefined>();
 
   constructor(dispatcher: Dispatcher, stream: number, onClose: () => void) {
     this.stream = stream;
@@ -61,7 +60,7 @@ class SharedWatch {
       return this.add(id, listener);
     }
     const started = this.add(id, listener);
-    Promise.all([this.#opened, dispatcher.catchUp(topic)])
+    Promise.all([this.#opened.promise, dispatcher.catchUp(topic)])
       .then(join)
       .catch((error: unknown) => {
         dispatcher.reject(id, error as HeadcountError);
@@ -86,7 +85,7 @@ class SharedWatch {
       for (const listener of this.#listeners.values()) invokeCallback(() => listener.item(item));
       return;
     }
-    this.#resolveOpened?.();
+    this.#opened.resolve(undefined);
     const [id, snapshot] = item as [number, string | null];
     this.#snapshot = snapshot ?? this.#snapshot;
     const listener = this.#joining.get(id);

@@ -30,9 +30,6 @@ const CONNECTED = {
 /** Stack traces, and the warnings that the game's code can cause. An overloaded machine may cause others. */
 const NOISE = /CLOSED|onAuth|loses these|of the room \S+ threw|onMessage\(\) not registered/;
 
-/** Gives Node 20 the built-in WebSocket of Node 22. */
-const BUILT_IN_WEBSOCKET = globalThis.WebSocket ? {} : { NODE_OPTIONS: "--experimental-websocket" };
-
 const LONG = { ...TIMEOUT, skip: !process.env.HEADCOUNT_LONG && "needs HEADCOUNT_LONG=1" };
 
 /** Someone who works through the tutorial in a directory of their own. */
@@ -249,7 +246,7 @@ describe("the tutorial", { concurrency: 2 }, () => {
     const [server, , balancer, ...players] = reader.take("sh").trim().split("\n");
     const [host, entry] = [server, balancer].map((command) => reader.start(command));
     await Promise.all([host.ready(), entry.ready()]);
-    const ann = reader.start(players[0], BUILT_IN_WEBSOCKET);
+    const ann = reader.start(players[0]);
     await ann.ready();
     ann.type("/duel");
     await ann.expect("* ann 0 on server 0");

@@ -9,12 +9,10 @@ import { clearInterval, setInterval } from "node:timers";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
+import { Client } from "@colyseus/sdk";
+
 import { PORT_RANGE, freePortRange, freePorts, isListening } from "../../harness/ports.mjs";
 import { until } from "../../harness/processes.mjs";
-
-// The SDK then uses `ws`, and retries on all versions of Node.
-delete globalThis.WebSocket;
-const { Client } = await import("@colyseus/sdk");
 
 // The SDK reports each reconnection attempt.
 console.info = () => {};
@@ -24,7 +22,7 @@ const manual = fs.readFileSync(path.join(root, "docs/guides/nodejs/pm2.md"), "ut
 const block = (language) => new RegExp(`\`\`\`${language}\n(.*?)\`\`\``, "s").exec(manual)[1];
 
 /** They are installed only here, because no other test needs them. */
-const PACKAGES = "pm2@7.0.4 @colyseus/tools@0.18.4";
+const PACKAGES = "pm2@7.1.5 @colyseus/tools@0.18.4";
 const RELOADS = 3;
 
 /** As in the template, but on loopback. */

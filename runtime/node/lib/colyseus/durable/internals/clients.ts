@@ -17,7 +17,6 @@ import {
 export const SOCKET = { OPEN: 1, CLOSED: 3 };
 
 let frameEncoder: FrameEncoder | undefined;
-let stubUsers = 0;
 
 const frames = (): FrameEncoder =>
   (frameEncoder ??= (loadPeer("@colyseus/core") as { getMessageBytes: FrameEncoder }).getMessageBytes);
@@ -134,19 +133,4 @@ export function closeConnection(client: Client, code: number, reason?: string): 
 export function abandonConnection(client: Client): void {
   client.ref.removeAllListeners("message").removeListener("close", client.ref.onleave);
   closeConnection(client, CLOSE.WITH_ERROR);
-}
-
-/**
- * A reconnection reads `WebSocket.OPEN`, and fails on Node 20, which has no such global. The stub exists only for that
- * moment, because other libraries would take it for a working class.
- */
-export async function withWebSocketGlobal(reconnect: () => Promise<void>): Promise<void> {
-  const globals = globalThis as { WebSocket?: unknown };
-  globals.WebSocket ??= SOCKET;
-  stubUsers++;
-  try {
-    await reconnect();
-  } finally {
-    if (--stubUsers === 0 && globals.WebSocket === SOCKET) delete globals.WebSocket;
-  }
 }

@@ -1,13 +1,6 @@
 // The private members of a room that matchmade rooms use.
 import type { Listing } from "../../driver/listing.js";
-import {
-  SOCKET,
-  abandonConnection,
-  findClient,
-  holdInPlace,
-  isHeldForAnother,
-  withWebSocketGlobal,
-} from "./clients.js";
+import { SOCKET, abandonConnection, findClient, holdInPlace, isHeldForAnother } from "./clients.js";
 import { type Client, type Room, ignore, wrap } from "./core.js";
 
 export const listingOf = (room: Room): Listing => room._listing;
@@ -78,7 +71,7 @@ export function acceptSeatTokens(
       abandonConnection(connected);
       holdInPlace(room, connected, "manual");
     }
-    return withWebSocketGlobal(() => onJoin(client, context, { ...others, reconnectionToken }));
+    return onJoin(client, context, { ...others, reconnectionToken });
   });
 }
 

@@ -20,7 +20,6 @@ import {
   isHeldForAnother,
   releaseSeat,
   setSeatTimeout,
-  withWebSocketGlobal,
 } from "./clients.js";
 import {
   CLIENT,
@@ -384,9 +383,7 @@ export class Sessions {
     try {
       const isStillConnected =
         isReconnection && !this.#seats.absenceOf(client.sessionId) && !this.#room._reservedSeats[client.sessionId];
-      const joined = token
-        ? this.#keepEarlyMessages(client, () => withWebSocketGlobal(() => onJoin(current)))
-        : onJoin(current);
+      const joined = token ? this.#keepEarlyMessages(client, () => onJoin(current)) : onJoin(current);
       // Colyseus would wait until the old connection has closed by itself.
       if (isStillConnected) this.#room.checkReconnectionToken(current);
       await joined;
