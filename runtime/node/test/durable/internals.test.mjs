@@ -20,13 +20,15 @@ const versions = Object.fromEntries(
 function checkWith(name, edit) {
   for (const file of Object.keys(require.cache))
     if ([DIST, builds.core, builds.schema].some((directory) => file.startsWith(directory))) delete require.cache[file];
+  // Colyseus would warn that it is loaded twice.
+  delete globalThis[Symbol.for("@colyseus/core")];
   const { readFileSync } = fs;
   const { _resolveFilename: resolve } = Module;
   fs.readFileSync = (file, ...rest) =>
     String(file).startsWith(builds[name]) ? edit(readFileSync(file, "utf8")) : readFileSync(file, ...rest);
   // An ES module could not be loaded twice.
   Module._resolveFilename = (...args) =>
-    resolve.apply(Module, args).replace(/(@colyseus.core.build.*)\.mjs$/, "$1.cjs");
+    resolve.apply(Module, args).replace(/(@colyseus.(?:core|schema).build.*)\.mjs$/, "$1.cjs");
   try {
     const { Room, matchMaker } = require(path.join(builds.core, "build/index.cjs"));
     const { checkLibraries, checkMatchMaker } = require(path.join(DIST, "durable/internals/check.js"));
@@ -58,7 +60,7 @@ const RENAMED = process.env.HEADCOUNT_LONG
   ? {
       core: "__init _listing _lockedExplicitly _events _serializer _inputController _reservedSeats _reservedSeatTimeouts _reconnections _autoDisposeTimeout enqueueRaw onleave getMessageBytes _reserveSeat _onJoin _onLeave _onMessage _enqueuedMessages sendFullState onMessageEvents applyPatches applyUnreliablePatches encoder clientOptions unsubscribeLobby filterItemsForClient handleCreateRoom buildSeatReservation ccu klass skipHandshake RECONNECTING SHUTTING_DOWN",
       schema:
-        "changeTrees refCount nextUniqueId schemas discardChanges hasChanges isFiltered isStreamCollection markVisible addTag _bindRoot _setSubscribed isSubscribed journal nextIndex SWITCH_TO_STRUCTURE DELETE_AND_ADD",
+        "changeTrees refCount nextUniqueId schemas discardChanges hasChanges isFiltered isStreamCollection markVisible addTag _bindRoot _setSubscribed isSubscribed isFieldOpen _openField journal nextIndex SWITCH_TO_STRUCTURE DELETE_AND_ADD",
     }
   : { core: "_reconnections _enqueuedMessages RECONNECTING klass", schema: "changeTrees nextIndex" };
 

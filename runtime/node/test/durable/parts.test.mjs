@@ -246,6 +246,25 @@ test("a restored view shows the same elements of a collection, and keeps its sub
   });
 });
 
+test("a restored view shows an element of a tagged field without the tag, and nothing else that has that tag", () => {
+  const Card = schema({ face: t.string() }, "Card");
+  const State = schema({ hand: t.map(Card).view(1), secret: t.string().view(1) }, "State");
+  const hand = { shown: new Card({ face: "A" }), hidden: new Card({ face: "K" }) };
+  const old = track(new State({ hand, secret: "a secret" }));
+  const oldView = new StateView();
+  oldView.add(hand.shown);
+
+  const { encoder, state, refs } = move(old, new State());
+  const view = new StateView();
+  for (const entry of throughJson(old.state.saveView(oldView, old.state.refs())))
+    state.showInView(view, refs.get(entry[0]), entry);
+  const client = new Decoder(new State());
+  const cursor = { offset: 0 };
+  encoder.encodeAll(cursor);
+  client.decode(encoder.encodeAllView(view, cursor.offset, cursor));
+  assert.deepEqual(client.state.toJSON(), { hand: { shown: { face: "A" } } });
+});
+
 test("rooms share a timer up to the size of a group, and it ends with its last room", (context) => {
   const timers = [];
   context.mock.method(globalThis, "setInterval", (fire, interval) => {

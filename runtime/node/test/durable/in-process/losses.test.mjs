@@ -292,10 +292,12 @@ test("settings that the game has changed move with the room, and a new version m
       maxMessagesPerSecond = maxMessagesPerSecond;
     };
   const old = await create(version(10));
-  Object.assign(old, { patchRate: 20, seatReservationTimeout: 99 });
+  Object.assign(old, { patchRate: 20, seatReservationTimeout: 99, autoBatchMessages: true });
   define(version(20), {}, old.roomName);
-  const { patchRate, seatReservationTimeout, maxMessagesPerSecond } = await moveRoom(await moveRoom(old));
-  assert.deepEqual([patchRate, seatReservationTimeout, maxMessagesPerSecond], [20, 99, 20]);
+  const { patchRate, seatReservationTimeout, maxMessagesPerSecond, autoBatchMessages } = await moveRoom(
+    await moveRoom(old),
+  );
+  assert.deepEqual([patchRate, seatReservationTimeout, maxMessagesPerSecond, autoBatchMessages], [20, 99, 20, true]);
 });
 
 test("moveRoom rejects for a room that cannot be saved or restored, or is not running", async () => {

@@ -166,6 +166,8 @@ function checkCore(roomClass: new () => Room, since18: Check): void {
     unreliablePatchRate: unreliable,
     maxMessagesPerSecond: "own",
     seatReservationTimeout: "own",
+    // Later releases of 0.18 have it.
+    autoBatchMessages: "none",
     clock: "own",
     clients: "own",
     // The matchmaker assigns it.
@@ -354,6 +356,9 @@ function checkSchema(): void {
     isStreamCollection: since5,
     parent: "own",
   } satisfies Record<keyof Tree, Check>);
+  const view = new schema.StateView(true);
+  // The first releases of version 5 have no open fields.
+  const openFields: Check = "isFieldOpen" in view || "_openField" in view ? "own" : "none";
   const viewTable: Record<keyof View, Check> = {
     iterable: "own",
     items: "own",
@@ -367,10 +372,12 @@ function checkSchema(): void {
     addTag: since5,
     _bindRoot: since5,
     _setSubscribed: since5,
+    isFieldOpen: openFields,
+    _openField: openFields,
     visible: only4,
     tags: only4,
   };
-  checkMembers(peer, "StateView", new schema.StateView(true), viewTable, String(schema.StateView));
+  checkMembers(peer, "StateView", view, viewTable, String(schema.StateView));
 
   const { map, set, collection } = collections as unknown as Record<
     keyof typeof collections,

@@ -160,6 +160,7 @@ export interface RoomMembers {
   unreliablePatchRate?: number | null;
   maxMessagesPerSecond: number;
   seatReservationTimeout: number;
+  autoBatchMessages?: boolean;
   clock: Clock;
   clients: Client[] & { delete(client: Client): boolean };
   presence: {

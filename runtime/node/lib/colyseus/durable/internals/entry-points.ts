@@ -35,7 +35,8 @@ export function interceptEntryPoints(room: Room, runner: GameRunner): void {
   wrap(room, "_onLeave", (onLeave, ...args) => runner.run(() => onLeave(...args)));
   // After `onDrop`, Colyseus does not catch the exceptions of this hook.
   if (room.onLeave) wrap(room, "onLeave", (onLeave, ...args) => runner.runHandler(() => onLeave(...args)));
-  // Colyseus' own version discards the promises of asynchronous handlers.
+  // Colyseus' own version discards the promises of asynchronous handlers. Later releases of 0.18 do not call this, and
+  // log the exceptions of handlers themselves.
   messages.emit = (type, ...args) =>
     messages.events[type]?.forEach((handler) => runner.runHandler(() => handler(...args)));
 

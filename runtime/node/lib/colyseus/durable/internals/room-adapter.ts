@@ -15,7 +15,13 @@ import { type Ref, TrackedState, layoutOf, needsDenseIndexes } from "./schema.js
 import { type SavedSessions, type SessionListener, Sessions } from "./sessions.js";
 
 /** The properties of a room that a game may change at any time. */
-const SETTINGS = ["patchRate", "unreliablePatchRate", "maxMessagesPerSecond", "seatReservationTimeout"] as const;
+const SETTINGS = [
+  "patchRate",
+  "unreliablePatchRate",
+  "maxMessagesPerSecond",
+  "seatReservationTimeout",
+  "autoBatchMessages",
+] as const;
 
 type Settings = Partial<Pick<Room, (typeof SETTINGS)[number]>>;
 

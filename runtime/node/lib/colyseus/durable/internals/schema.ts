@@ -57,13 +57,19 @@ export interface View {
   addTag(tree: Tree, tags: number): void;
   _bindRoot(root: Encoder["root"]): void;
   _setSubscribed(tree: Tree): void;
+  // Later releases of version 5.
+  isFieldOpen?(tree: Tree, index: number): boolean;
+  _openField?(tree: Tree, index: number): void;
   // Version 4.
   visible?: WeakSet<Tree>;
   tags?: WeakMap<Tree, number>;
 }
 
-/** What a view has of one object: its id, its tag bits, and 1 if it is a collection that the view subscribes to. */
-export type ViewEntry = [id: number, tags: number, isSubscribed: 0 | 1];
+/**
+ * What a view has of one object: its id, its tag bits, 1 if it is a collection that the view subscribes to, and the
+ * names of its open fields. Those have a tag that the view lacks, but lead to an object that was added to it.
+ */
+export type ViewEntry = [id: number, tags: number, isSubscribed: 0 | 1, ...openFields: string[]];
 
 /** An object's id, and the names of the fields that were removed from a view. */
 export type HiddenFields = [id: number, ...names: string[]];
@@ -237,11 +243,13 @@ function noteRemoval(view: View, ref: Ref, name: string): void {
   removedFields.set(view, byRef.set(ref, (byRef.get(ref) ?? new Set<string>()).add(name)));
 }
 
+const isOpen = (view: View, ref: Ref, { index }: Field): boolean => view.isFieldOpen?.(treeOf(ref), index) === true;
+
 /** Whether a field was removed from a view, and has not been added again. */
-const isHidden = (view: View, ref: Ref, { name, isFiltered, tags }: Field): boolean =>
-  isFiltered &&
-  removedFields.get(view)?.get(ref)?.has(name) === true &&
-  !(tags === 0 ? view.has(ref) : view.hasTag(ref, tags));
+const isHidden = (view: View, ref: Ref, field: Field): boolean =>
+  field.isFiltered &&
+  removedFields.get(view)?.get(ref)?.has(field.name) === true &&
+  !(field.tags === 0 ? view.has(ref) : view.hasTag(ref, field.tags) || isOpen(view, ref, field));
 
 const hasIndexCounter = ({ kind }: Field): boolean => needsDenseIndexes() && (kind === "set" || kind === "collection");
 
@@ -278,16 +286,18 @@ export class TrackedState {
     const before = Object.values(root.changeTrees);
     const ids = new Map([...fill()].map(([id, ref]) => [treeOf(ref), id]));
     this.#encoder.discardChanges();
-    const { changeTrees, refCount } = root;
+    const { changeTrees } = root;
+    // Later releases of version 5 keep each count in its tree, and have only a getter here.
+    const refCount = Object.hasOwn(root, "refCount") ? root.refCount : undefined;
     root.changeTrees = {};
-    root.refCount = {};
+    if (refCount) root.refCount = {};
     root.nextUniqueId = nextId;
     // The game may still hold objects that `fill` has removed, and add them again.
     for (const tree of new Set([...before, ...Object.values(changeTrees)])) {
       const oldId = idOf(tree.ref);
       const id = ids.get(tree) ?? root.nextUniqueId++;
       tree.ref[library().$refId] = id;
-      root.refCount[id] = refCount[oldId] ?? 0;
+      if (refCount) root.refCount[id] = refCount[oldId] ?? 0;
       if (changeTrees[oldId]) root.changeTrees[id] = tree;
     }
   }
@@ -297,17 +307,19 @@ export class TrackedState {
     for (const ref of refs) {
       if (!view.has(ref)) continue;
       let tags = 0;
+      const openFields: string[] = [];
       for (const field of fieldsOf(ref.constructor)) {
+        if (field.tags !== 0 && isOpen(view, ref, field)) openFields.push(field.name);
         for (let bits = field.tags; bits !== 0; bits &= bits - 1)
           if (view.hasTag(ref, bits & -bits)) tags |= bits & -bits;
       }
-      entries.push([idOf(ref), tags, view.isSubscribed?.(treeOf(ref)) ? 1 : 0]);
+      entries.push([idOf(ref), tags, view.isSubscribed?.(treeOf(ref)) ? 1 : 0, ...openFields]);
     }
     return entries;
   }
 
   /** Shows exactly one object. `view.add` would also show its children, which may be other players' secrets. */
-  showInView(view: View, ref: Ref, [, tags, isSubscribed]: ViewEntry): void {
+  showInView(view: View, ref: Ref, [, tags, isSubscribed, ...openFields]: ViewEntry): void {
     const tree = treeOf(ref);
     if (view.visible) {
       view.visible.add(tree);
@@ -321,6 +333,8 @@ export class TrackedState {
     else view.markVisible(tree);
     if (tags !== 0) view.addTag(tree, tags);
     if (isSubscribed) view._setSubscribed(tree);
+    for (const { name, index } of fieldsOf(ref.constructor))
+      if (openFields.includes(name)) view._openField?.(tree, index);
   }
 
   /** Must be called before a view's changes are sent or discarded. */
