@@ -41,7 +41,8 @@ function main([mode, ...others]) {
   if (flags) run(root, "cargo", ["build", "--locked", ...flags]);
   stageSources();
   stageManual();
-  npm(staging, "install --include=dev --ignore-scripts");
+  // The compiler's binary is an optional dependency.
+  npm(staging, "install --include=dev --include=optional --ignore-scripts");
   npm(staging, "run build");
   stageBinaries(directory);
   if (mode === "--for-git") {

@@ -51,7 +51,7 @@ const timeoutOf = ([timeout]: TimeoutAndOptions): number => (timeout as number |
 
 async function sendReply(handle: () => unknown, requestId: number): Promise<void> {
   try {
-    const reply: unknown = await handle();
+    const reply = await handle();
     native.reply(requestId, toJson(reply));
   } catch (error) {
     native.reply(requestId, null);

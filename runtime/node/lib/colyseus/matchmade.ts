@@ -115,7 +115,7 @@ export function matchmade<Class extends abstract new (...args: never[]) => objec
       }
     }
   }
-  const server: RoomServer = new RoomServer(Matchmade, options);
+  const server = new RoomServer(Matchmade, options);
   if (definesOnAuth(roomClass))
     warn(
       `${roomClass.name}.onAuth is not called for players from a queue; authenticate them before you queue them, and remove it`,

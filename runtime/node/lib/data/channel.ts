@@ -68,7 +68,7 @@ export class Channel<Message = unknown> {
 
   #decode(payload: string | Buffer): Message {
     if (typeof payload !== "string" && !isUtf8(payload)) throw new SyntaxError("the message is not valid UTF-8");
-    const value: unknown = payload.length === 0 ? null : fromJson(payload.toString());
+    const value = payload.length === 0 ? null : fromJson(payload.toString());
     return this.#parse ? this.#parse(value) : (value as Message);
   }
 }

@@ -144,6 +144,7 @@ export class GameServer implements Handle {
     handler: AssignmentHandler,
   ) {
     this.#matchmaking = matchmaking;
+    // eslint-disable-next-line @typescript-eslint/no-unnecessary-condition -- JavaScript may pass null, which Rust refuses
     const server = toJson({ address, capacity: capacity ?? undefined, attributes: attributes ?? undefined });
     this.#assignments = matchmaking.listen(
       (stream) => native.openServer(matchmaking.kind, server, stream),

@@ -53,7 +53,7 @@ function toJsonForm(name: string, value: unknown): unknown {
   if (typeof value === "bigint") throw unsendable(name, "a BigInt", "send it as a string");
   if (typeof value === "function" || typeof value === "symbol") throw unsendable(name, `a ${typeof value}`);
   if (typeof value !== "object" || value === null) return value;
-  if (value instanceof Error || types.isNativeError(value))
+  if (value instanceof Error || Error.isError(value))
     return Object.assign({ name: value.name, message: value.message }, value);
   if (types.isMap(value)) throw unsendable(name, "a Map", "convert it with Object.fromEntries");
   if (types.isSet(value)) throw unsendable(name, "a Set", "convert it with Array.from");

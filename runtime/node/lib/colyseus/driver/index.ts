@@ -109,7 +109,7 @@ export class HeadcountDriver {
   durableRooms?: DurableRooms;
 
   constructor(presence: NodeProvider) {
-    if (!("node" in Object(presence)))
+    if (!("node" in (Object(presence) as object)))
       throw createError("BADOPTION", "HeadcountDriver takes a HeadcountPresence; pass the node or its options to that");
     this.#provider = presence;
     if (presence.shared) presence.shared.requestCounter.canFailRequests = true;

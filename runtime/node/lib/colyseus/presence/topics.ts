@@ -60,7 +60,10 @@ interface Matchmaker {
 }
 
 /** As with `RedisPresence`, a function becomes an empty message, of which subscribers warn. */
-const encode = (data: unknown): string => JSON.stringify(data === undefined ? false : data) || "";
+function encode(data: unknown): string {
+  const json = JSON.stringify(data === undefined ? false : data) as string | undefined;
+  return json ?? "";
+}
 
 const ignore = (): void => undefined;
 

@@ -39,7 +39,7 @@ export interface SavedState {
 }
 
 interface Collection extends Iterable<unknown> {
-  forEach(callback: (element: unknown, key: never) => void): void;
+  forEach(callback: (element: unknown, key: string) => void): void;
   entries(): Iterable<[number, unknown]>;
   clear(): void;
   push(element: unknown): void;
