@@ -85,9 +85,10 @@ test(
   async (t) => {
     const node = await setUp(t);
     const presence = new HeadcountPresence(node);
-    const IpcProtocol = { SUCCESS: 0 };
     const [received, gaps] = [[], []];
-    await presence.subscribe("p:process", () => IpcProtocol.SUCCESS);
+    // As Colyseus does at its start. Requests to a process time out, so their topic needs no warning.
+    await presence.subscribe("p:process", () => {});
+    await presence.hset("roomcount", "process", "0,0");
     await presence.subscribe("gifts", (gift) => received.push(gift));
     await presence.subscribe(gapTopic("gifts"), (gap) => gaps.push(gap));
     await presence.subscribe("unhandled", () => {});
