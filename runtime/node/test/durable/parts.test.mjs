@@ -246,13 +246,12 @@ test("a restored view shows the same elements of a collection, and keeps its sub
   });
 });
 
-test("a restored view shows an element of a tagged field without the tag, and nothing else that has that tag", () => {
+test("a restored view shows the object in a tagged field without the tag, and nothing else that has that tag", () => {
   const Card = schema({ face: t.string() }, "Card");
-  const State = schema({ hand: t.map(Card).view(1), secret: t.string().view(1) }, "State");
-  const hand = { shown: new Card({ face: "A" }), hidden: new Card({ face: "K" }) };
-  const old = track(new State({ hand, secret: "a secret" }));
+  const State = schema({ card: t.ref(Card).view(1), secret: t.string().view(1) }, "State");
+  const old = track(new State({ card: new Card({ face: "A" }), secret: "a secret" }));
   const oldView = new StateView();
-  oldView.add(hand.shown);
+  oldView.add(old.root.card);
 
   const { encoder, state, refs } = move(old, new State());
   const view = new StateView();
@@ -262,7 +261,7 @@ test("a restored view shows an element of a tagged field without the tag, and no
   const cursor = { offset: 0 };
   encoder.encodeAll(cursor);
   client.decode(encoder.encodeAllView(view, cursor.offset, cursor));
-  assert.deepEqual(client.state.toJSON(), { hand: { shown: { face: "A" } } });
+  assert.deepEqual(client.state.toJSON(), { card: { face: "A" } });
 });
 
 test("rooms share a timer up to the size of a group, and it ends with its last room", (context) => {

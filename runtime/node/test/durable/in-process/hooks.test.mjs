@@ -1,4 +1,6 @@
 // Hooks that are running when their room moves, crashes or shuts down, and `allowReconnection` outside the room's class.
+import "./proxy-close-codes.mjs";
+
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";

@@ -1,4 +1,6 @@
 // A matched player returns to the room with the reservation in the status.
+import "./proxy-close-codes.mjs";
+
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";

@@ -66,18 +66,19 @@ export class Cluster {
     const server = this.servers[this.#turn++ % this.servers.length];
     if (!server) return client.destroy();
     const upstream = net.connect({ port: server.port, host: "127.0.0.1", noDelay: true });
-    client.once("data", (request) =>
-      this.#connections.set(/sessionId=([\w-]+)/.exec(request)?.[1], { client, upstream }),
-    );
+    client.once("data", (request) => {
+      this.#connections.set(/sessionId=([\w-]+)/.exec(request)?.[1], { client, upstream });
+      // Node's WebSocket would take over an idle HTTP connection, and so reach a server that has been removed since.
+      upstream.write(request.toString("latin1").replace(/^connection: keep-alive/im, "connection: close"), "latin1");
+      client.pipe(upstream);
+    });
+    upstream.pipe(client);
     for (const [from, to] of [
       [client, upstream],
       [upstream, client],
     ]) {
       this.#sockets.add(from);
-      from
-        .on("error", () => to.destroy())
-        .on("close", () => this.#sockets.delete(from))
-        .pipe(to);
+      from.on("error", () => to.destroy()).on("close", () => this.#sockets.delete(from));
     }
   }
 
