@@ -122,7 +122,10 @@ test("it keeps its table through a failover with Sentinel", OPTIONS, async (cont
   );
   const sentinel = await startTemporaryRedis(context, { flags: [file, "--sentinel"] });
   context.after(() => fs.rmSync(directory, { recursive: true }));
-  await until(async () => (await askRedis(sentinel.port, "SENTINEL", "REPLICAS", "game")).flat().includes("ok"));
+  await until(
+    async () => (await askRedis(sentinel.port, "SENTINEL", "REPLICAS", "game"))[0]?.["master-link-status"],
+    "ok",
+  );
 
   const table = await fillTable(context, {
     HEADCOUNT_BACKEND: "redis",
