@@ -14,7 +14,9 @@ import { freePorts } from "../harness/ports.mjs";
 const PACKAGES = "next@16.5.3 react@19 react-dom@19 vite@8.4.6 vitest@5.1.2 jest@30.5.2";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
-const manual = fs.readFileSync(path.join(root, "docs/guides/nodejs/development.md"), "utf8");
+const manual = ["development.md", "testing.md"]
+  .map((page) => fs.readFileSync(path.join(root, "docs/guides/nodejs", page), "utf8"))
+  .join("");
 const example = (name) => new RegExp(`// ${name}.*?(?=\`\`\`)`, "s").exec(manual)[0];
 
 describe("development tools", { skip: !process.env.HEADCOUNT_LONG && "needs HEADCOUNT_LONG=1" }, () => {
@@ -93,7 +95,11 @@ describe("development tools", { skip: !process.env.HEADCOUNT_LONG && "needs HEAD
 
   /** Saves four copies of the manual's test, so that they run in parallel. */
   function writeTests(directory, extension, change) {
-    const lobby = example("lobby.test.mjs").replace(/^.*"node:test";$/m, "");
+    const lobby = example("lobby.test.mjs")
+      .replace(/^.*"node:test";$/m, "let cluster;\nafterEach(() => cluster.stop());")
+      .replace("async (t) =>", "async () =>")
+      .replace("const cluster =", "cluster =")
+      .replace("t.after(() => cluster.stop());", "");
     for (const copy of [1, 2, 3, 4]) write(`${directory}/lobby-${copy}.test.${extension}`, change(lobby));
   }
 

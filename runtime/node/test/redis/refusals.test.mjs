@@ -14,6 +14,9 @@ import { startProxy } from "../harness/proxy.mjs";
 import { askRedis, skip, startRedis } from "../harness/redis.mjs";
 import { PATIENT_REDIS } from "../harness/redis-backend.mjs";
 
+// With `fromEnv`, a node refuses a variable that it does not know.
+delete process.env.HEADCOUNT_LONG;
+
 const ignore = () => {};
 
 describe("a node on Redis", { skip }, () => {
@@ -59,11 +62,10 @@ describe("a node on Redis", { skip }, () => {
   test("reads its variable only with fromEnv", async (context) => {
     process.env.HEADCOUNT_BACKEND = backend;
     context.after(() => delete process.env.HEADCOUNT_BACKEND);
-    const [ignoring, reading] = [
-      await startNode({ fromEnv: false }),
-      await Node.start({ name: "b", redis: PATIENT_REDIS, fromEnv: true }),
-    ];
-    context.after(() => [ignoring.kill(), reading.kill()]);
+    const ignoring = await startNode({ fromEnv: false });
+    context.after(() => ignoring.kill());
+    const reading = await Node.start({ name: "b", redis: PATIENT_REDIS, fromEnv: true });
+    context.after(() => reading.kill());
     assert.notEqual(ignoring.me().address, "");
     assert.deepEqual(
       reading.members().map(({ name }) => name),
