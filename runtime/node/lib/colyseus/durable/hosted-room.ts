@@ -500,6 +500,8 @@ export class HostedRoom implements RoomListener, Supervised {
 
   #stop(phase: "ended" | "unloaded", exit: RoomExit | undefined, text?: string): void {
     this.#phase = phase;
+    // Colyseus has registered a room that has a claim. Its id may be wanted again in this turn of the event loop.
+    if (this.#claim) reservedIds.delete(this.room.roomId);
     this.#stopSaving?.();
     this.#losses.stop(phase === "ended");
     this.#owner.stopped(this);

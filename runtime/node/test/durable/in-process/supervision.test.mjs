@@ -151,6 +151,21 @@ test("an id is unique across room names, and free again when its room ends", asy
   assert.notEqual(matchMaker.getLocalRoomById("fixed") ?? first, first);
 });
 
+test("an id is free again in the turn of the event loop in which its room was created", async () => {
+  const name = define(
+    class extends Counter {
+      onCreate() {
+        this.roomId = "brief";
+      }
+    },
+  );
+  // Only some rounds take a single turn.
+  for (let round = 0; round < 200; round++) {
+    await matchMaker.createRoom(name, {});
+    await matchMaker.getLocalRoomById("brief").disconnect();
+  }
+});
+
 test("a room can take the id of one that is still ending", async (context) => {
   const name = define(
     class extends Counter {
