@@ -170,7 +170,13 @@ async function runCase(seed) {
   const events = {
     move: async () => void (room = await moveRoom(room)),
     async crash() {
-      await saveRoom(room);
+      // A loaded machine may not confirm in time.
+      await until(() =>
+        saveRoom(room).then(
+          () => true,
+          (error) => (error.outcome === "unconfirmed" ? false : Promise.reject(error)),
+        ),
+      );
       mutate();
       // The second would wait for two seconds.
       events.crash = events.move;

@@ -15,7 +15,9 @@ const adapterOptions = { key: "compared", requestsTimeout: HUNG_MS };
 
 async function overRedis() {
   const [{ createAdapter }, { createClient }] = [await import("@socket.io/redis-adapter"), await import("redis")];
-  const clients = await Promise.all([1, 2].map(() => createClient({ url: `redis://127.0.0.1:${redis}` }).connect()));
+  // By default, a command that waits through a pause times out, and ends the process.
+  const clientOptions = { url: `redis://127.0.0.1:${redis}`, commandOptions: { timeout: HUNG_MS } };
+  const clients = await Promise.all([1, 2].map(() => createClient(clientOptions).connect()));
   // Nothing tells the Redis adapter's user when the last handler has run.
   const stop = () => Promise.all(handlers).then(() => Promise.all(clients.map((client) => client.close())));
   return { adapter: createAdapter(...clients, adapterOptions), stop };

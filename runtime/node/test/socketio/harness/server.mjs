@@ -19,7 +19,9 @@ await node.ready();
 const adapterOptions = { requestsTimeout: HUNG_MS, key };
 
 async function overRedis(port) {
-  const clients = [1, 2].map(() => createClient({ url: `redis://127.0.0.1:${port}` }));
+  const clients = [1, 2].map(() =>
+    createClient({ url: `redis://127.0.0.1:${port}`, commandOptions: { timeout: HUNG_MS } }),
+  );
   await Promise.all(clients.map((client) => client.connect()));
   return createRedisAdapter(...clients, adapterOptions);
 }
