@@ -236,6 +236,7 @@ impl Peers {
             return false;
         };
         peer.link.last_frame_at = now;
+        peer.heard_at = self.requests.running;
         peer.link.received_bytes = peer.link.received_bytes.saturating_add(bytes);
         true
     }

@@ -59,7 +59,7 @@ pub(crate) enum Awaited {
 #[derive(Debug, Default)]
 pub(super) struct RequestLog {
     /// The clock of this module: the time for which this process has run, without its own stalls.
-    running: Duration,
+    pub(super) running: Duration,
     updated_at: WallMs,
     latest: Request,
     /// The requests that a peer may not have answered, at most one for each millisecond. Of those
@@ -148,10 +148,9 @@ impl Peers {
             || self.is_excluded(peer.member.origin())
     }
 
-    /// For how long a peer has sent nothing, on any link.
+    /// For how long a peer has sent nothing on any link, not counting this node's own stalls.
     pub(crate) fn silence_of(&self, peer: &Peer) -> Duration {
-        let last = peer.link.last_frame_at.max(peer.earlier_frame_at);
-        Duration::from_millis(self.requests.updated_at.since_ms(last))
+        self.requests.running.saturating_sub(peer.heard_at)
     }
 
     /// Whether an overdue peer sends nothing at all. No subscription waits for it, whatever the

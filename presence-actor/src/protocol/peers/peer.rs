@@ -1,6 +1,7 @@
 //! The state of one peer and of its link.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{Member, Origin, WallMs};
@@ -66,8 +67,8 @@ pub(crate) struct Peer {
     pub(crate) up: bool,
     /// When it was last marked Down.
     pub(crate) down_since: Uptime,
-    /// When the last frame arrived on a link that has ended.
-    pub(crate) earlier_frame_at: WallMs,
+    /// For how long this process had run when the last frame arrived, on any link.
+    pub(super) heard_at: Duration,
     /// Whether it is Down, and no longer counts as a possible side of a partition.
     pub(crate) is_presumed_dead: bool,
     pub(crate) link: PeerLink,
@@ -208,7 +209,7 @@ impl Peer {
             member,
             up: false,
             down_since: Uptime::default(),
-            earlier_frame_at: WallMs::default(),
+            heard_at: Duration::ZERO,
             is_presumed_dead: false,
             link: PeerLink::default(),
             has_been_linked: false,
@@ -397,7 +398,6 @@ impl Peer {
 
     /// Discards the state of the link. Returns how many queued messages are dropped.
     pub(crate) fn reset_link(&mut self) -> u64 {
-        self.earlier_frame_at = self.earlier_frame_at.max(self.link.last_frame_at);
         self.link = PeerLink::default();
         self.outbox.handle_link_down()
     }
