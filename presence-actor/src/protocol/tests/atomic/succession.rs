@@ -11,6 +11,7 @@ use rand::seq::IndexedRandom as _;
 use super::raft::{cluster, has_event, heal, limits, number, partition, voters};
 use super::*;
 use crate::protocol::StateEvent;
+use crate::telemetry::uptime::TICK_INTERVAL;
 
 /// Ends processes, and gives the evidence to the `witnesses`.
 fn kill(world: &mut World, victims: &[usize], witnesses: &[usize]) {
@@ -148,12 +149,11 @@ fn the_half_with_the_leader_continues_and_the_other_refuses() {
 
 #[test]
 fn a_tie_waits_for_a_link_that_was_closed_but_not_for_one_that_was_silent() {
-    for (silent_rounds, is_broken) in [(0, false), (20, true)] {
+    for (silent_ticks, is_broken) in [(0, false), (80, true)] {
         let mut world = cluster(2);
         assert_eq!(at_once(&mut world, 1), number(1));
-        for _ in 0..silent_rounds {
-            world.advance(200);
-            world.gossip(0);
+        for _ in 0..silent_ticks {
+            world.advance(TICK_INTERVAL.as_millis() as u64);
         }
         world.cut(0, 1);
         world.run_rounds_on(&[0], 1);
