@@ -6,6 +6,7 @@
 //! A new node takes one identity before it links, or it would be a bridge between two clusters.
 //! It prefers a cluster with which it [shares seeds](crate::primitives::seed_digest::SeedDigest::is_shared).
 //! It joins any other only if most of its seeds lead there, and none to itself or to a peer.
+//! Exactly half are enough if they are several, as when a blue/green deploy lists old and new nodes.
 //!
 //! Two clusters merge only if they share seeds, and
 //! - each reaches the other through its seeds, as two halves that were founded in a partition do; or
@@ -346,10 +347,11 @@ impl Core {
     fn choose_cluster(&self) -> Option<ClusterIdentity> {
         let rank = |identity: &ClusterIdentity| {
             let is_in = |it: &Contact| it.affiliation.identity.matches(identity);
-            let (machines, _) = self.count_machines_of(is_in);
+            let (machines, all) = self.count_machines_of(is_in);
+            let is_half = machines > 1 && 2 * machines == all;
             let shares_seeds = |it: &Contact| self.shares_seeds(&it.member, &it.affiliation);
             let is_shared = self.count_machines_of(|it| is_in(it) && shares_seeds(it)).0 > 0;
-            (is_shared || self.are_seeds_evidence_enough(is_in)).then_some((
+            (is_shared || is_half || self.are_seeds_evidence_enough(is_in)).then_some((
                 is_shared,
                 machines,
                 Reverse(identity.id()),

@@ -150,6 +150,23 @@ fn a_node_joins_through_any_member_that_most_of_its_seeds_lead_to() {
 }
 
 #[test]
+fn a_second_blue_green_deploy_joins_through_half_of_its_seeds() {
+    let mut network = TestNetwork::default();
+    let id = network.start_cluster(&[1, 2], &[1, 2]);
+    for (old, new) in [([1, 2], [3, 4]), ([3, 4], [5, 6])] {
+        for host in new {
+            network.start(host, config(host, &[old, new].concat()));
+        }
+        network.run(MINUTE);
+        assert_eq!(new.map(|it| network.id(it)), [Some(id); 2]);
+        for host in new {
+            network.make_ready(host);
+        }
+        network.nodes.retain(|host, _| new.contains(host));
+    }
+}
+
+#[test]
 fn a_node_joins_a_cluster_with_other_seeds_only_if_its_balancer_leads_nowhere_else() {
     let mut network = TestNetwork::default();
     let id = network.start_cluster(&[1], &[1]);
