@@ -52,11 +52,9 @@ fn after_sigkill_ephemeral_entries_disappear_and_shared_entries_remain() {
         node.eventually_shows("SMEMBERS lobby", &["\"carol\""]);
         node.eventually_shows("EXISTS player:chris", &["(integer) 0"]);
         assert_eq!(node.ask("GET games"), ["\"7\""]);
-        assert_eq!(
-            state_of(&node.ask("MEMBERS"), "c"),
-            Some("down"),
-            "c is Down, not yet Gone"
-        );
+        node.eventually("MEMBERS", "c is Down, not yet Gone", |lines| {
+            state_of(lines, "c") == Some("down")
+        });
     }
 }
 
