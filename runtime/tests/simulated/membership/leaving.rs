@@ -73,8 +73,11 @@ fn with_successor(seed: u64, scenario: impl FnOnce(&mut World) + Send) {
         assert_eq!(world.leave("b").data, DataOutcome::Safe);
         // Gossip from `a` would find it sooner, so it starts when a round has just missed it.
         let datagrams = |world: &World| world.node("a").stats().cluster.datagrams_out;
-        let before = datagrams(world);
-        world.until("a gossips", secs(5), |world| datagrams(world) > before);
+        // The first may still be a reply to the process that has left.
+        for _ in 0..2 {
+            let before = datagrams(world);
+            world.until("a gossips", secs(5), |world| datagrams(world) > before);
+        }
         world.run_for(LATENCY * 3 / 2);
         world.boot("b");
         scenario(world);
