@@ -78,6 +78,9 @@ pub(super) struct Identity {
     /// See [`Affiliation::insists`].
     insists: bool,
     contacts: BTreeMap<Origin, Contact>,
+    /// A node of this cluster that has refused this one before it had the identity, until it accepts.
+    /// That cluster is running, so this node must not found it again.
+    awaited: Option<SocketAddr>,
 }
 
 /// A node of another cluster, or of one that this node has yet to choose.
@@ -122,6 +125,7 @@ impl Identity {
             file,
             insists: false,
             contacts: BTreeMap::new(),
+            awaited: None,
         }
     }
 
@@ -275,6 +279,7 @@ impl Core {
                 is_ready,
                 ..
             } => {
+                self.identity.awaited.take_if(|it| *it == member.addr);
                 let theirs = &affiliation.identity;
                 if theirs.is_empty()
                     || self.identity.own.matches(theirs)
@@ -292,7 +297,9 @@ impl Core {
                 affiliation,
             } => {
                 // This node may have joined that cluster since it sent the probe.
-                if !self.identity.own.matches(&affiliation.identity) {
+                if self.identity.own.matches(&affiliation.identity) {
+                    self.identity.awaited = Some(member.addr);
+                } else {
                     self.record_contact(member, affiliation, None);
                 }
             }
@@ -335,6 +342,10 @@ impl Core {
 
     /// A cluster at one of the seeds to which this node may belong, although it has not joined it.
     pub(super) fn possible_cluster(&self) -> Option<(SocketAddr, ClusterId)> {
+        let awaited = self.identity.awaited.zip(self.identity.own.id());
+        if awaited.is_some() && !self.is_ready() && !self.founding.has_met_ready_node() {
+            return awaited;
+        }
         self.identity.contacts.values().find_map(|contact| {
             let id = contact.affiliation.identity.id()?;
             let is_possible = self.identity.own.is_empty()
@@ -422,8 +433,14 @@ impl Core {
         }
         let Identity { own, contacts, .. } = &mut self.identity;
         let related = contacts.extract_if(.., |_, it| it.affiliation.identity.matches(own));
-        let accepting = related.filter_map(|(_, it)| Some((it.member, it.acceptance?)));
-        for (member, acceptance) in accepting.collect::<Vec<_>>() {
+        for (_, contact) in related.collect::<Vec<_>>() {
+            let member = contact.member;
+            let Some(acceptance) = contact.acceptance else {
+                if before.is_empty() && contact.dialed_at.is_none() {
+                    self.identity.awaited = Some(member.addr);
+                }
+                continue;
+            };
             if acceptance.is_ready {
                 self.record_ready_node(&member);
             }
