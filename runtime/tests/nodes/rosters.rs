@@ -250,6 +250,13 @@ async fn thirty_callers_get_six_seats(a: AnyNode, b: AnyNode) {
         .expect("a further session takes no seat");
     drop(first_tab);
     assert!(rooms[0].try_track("late", &(), 6).await.unwrap().is_none());
+    // Five players are also counted while a session has yet to arrive.
+    until("only the second tab is listed", async || {
+        let sessions = rooms[0].get(seated.to_string()).await.unwrap();
+        let references = sessions.iter().map(|it| it.reference);
+        references.eq([second_tab.reference()]) && rooms[0].count().await == Ok(6)
+    })
+    .await;
     drop(second_tab);
     until("the seat is free", async || rooms[0].count().await == Ok(5)).await;
     let _late = rooms[0].try_track("late", &(), 6).await.unwrap().unwrap();
