@@ -30,6 +30,8 @@ pub(super) struct TestNetwork {
     pub(super) targets: VecDeque<u8>,
     /// The nodes on one side of a partition.
     pub(super) cut_off: BTreeSet<u8>,
+    /// A node that is cut off before its first dial with an identity.
+    pub(super) cut_off_once_identified: Option<u8>,
 }
 
 pub(super) fn addr(host: u8) -> SocketAddr {
@@ -144,6 +146,8 @@ impl TestNetwork {
                 let addrs = self.dns.get(&name).cloned();
                 core.handle_resolved(self.now, seed, addrs.ok_or("no such host".to_owned()));
             } else if let Output::Dial { number, to, hello } = output {
+                let is_due = |it: &mut u8| *it == host && !hello.affiliation.identity.is_empty();
+                (self.cut_off).extend(self.cut_off_once_identified.take_if(is_due));
                 let to = self.balance(to);
                 let reply = self.route(host, to).map(|it| self.answer(it, &hello));
                 let result = reply.map_or_else(no_answer, Into::into);

@@ -436,7 +436,9 @@ impl Core {
         for (_, contact) in related.collect::<Vec<_>>() {
             let member = contact.member;
             let Some(acceptance) = contact.acceptance else {
-                if before.is_empty() && contact.dialed_at.is_none() {
+                // A node that has only dialed this one is not probed, and so would never accept.
+                let was_probed = contact.dialed_at.is_none() || self.is_at_seed(&member);
+                if before.is_empty() && was_probed {
                     self.identity.awaited = Some(member.addr);
                 }
                 continue;

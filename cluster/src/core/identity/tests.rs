@@ -167,6 +167,32 @@ fn a_second_blue_green_deploy_joins_through_half_of_its_seeds() {
 }
 
 #[test]
+fn a_node_does_not_found_the_cluster_whose_identity_it_took_from_a_refusal() {
+    // With the second list, the running nodes have also probed the new one.
+    for old_seeds in [[1, 7, 8, 9], [1, 7, 8, 5]] {
+        let mut network = TestNetwork::default();
+        let id = network.start_cluster(&[1], &old_seeds);
+        let mut new = config(5, &[1, 2, 5, 6]);
+        new.cluster_size = 2;
+        network.start(5, new);
+        network.run(MINUTE);
+        network.cut_off_once_identified = Some(5);
+        network.start(2, config(2, &old_seeds));
+        network.run(MINUTE);
+        assert_eq!((network.id(5), network.members(5)), (Some(id), vec![]));
+        let obstacle = &network.obstacles[&5];
+        assert!(
+            matches!(obstacle, Some(FoundingObstacle::OtherCluster { .. })),
+            "{old_seeds:?}: {obstacle:?}"
+        );
+
+        network.cut_off.clear();
+        network.run(MINUTE);
+        assert_eq!(network.members(5), [1, 2]);
+    }
+}
+
+#[test]
 fn a_node_joins_a_cluster_with_other_seeds_only_if_its_balancer_leads_nowhere_else() {
     let mut network = TestNetwork::default();
     let id = network.start_cluster(&[1], &[1]);
