@@ -307,6 +307,9 @@ pub const PUT_COPY_REQUEST: &str = "headcount:copies:1:put";
 /// Served by all nodes. A request is a record without a snapshot, and its reply is the stored
 /// record, or empty.
 pub const GET_COPY_REQUEST: &str = "headcount:copies:1:get";
+/// Served by all nodes. A request is a kind and an actor's id. Its empty reply comes once the node has
+/// no one-way message for that actor from before the request.
+pub const FLUSH_ACTOR_REQUEST: &str = "headcount:messages:1:flush";
 
 // Names of durable rooms
 /// Begins the name in a claim of release 0.1.3 while its room is migrated.

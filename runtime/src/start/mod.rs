@@ -218,6 +218,7 @@ fn start_services(
     if !me.node.is_tool() {
         headcount_game::leaderboard::sweeper::start(services);
         headcount_game::actors::backups::start(services);
+        headcount_game::actors::calls::order::start(services);
         headcount_game::actors::placement::conflicts::start(services);
     }
     let mut writing = JoinSet::new();

@@ -114,6 +114,22 @@ impl Shared {
         self.wait_until(wait, is_confirmed).await && !self.read(|state, _| state.lacks_majority())
     }
 
+    /// Waits until the prompt peers have applied this node's operations up to `seq`. Returns whether
+    /// one has, or there is none that could, and this node's side has a majority.
+    pub async fn confirm_prompt_copy(&self, seq: u64) -> bool {
+        let awaited = Awaited::Writes(Audience::Prompt);
+        let has_copy = |state: &State| {
+            let is_alone = || !state.peers.counted().any(|peer| peer.up && peer.ready);
+            state.peers.count_acked(seq) > 0 || is_alone()
+        };
+        let is_acked = |state: &State| state.peers.acked_through(&state.replica, awaited) >= seq;
+        if !self.read(|state, _| is_acked(state) && has_copy(state)) {
+            self.request_acks();
+            drop(self.wait_for_acks(awaited, seq, PeerWait::Prompt).await);
+        }
+        self.read(|state, _| has_copy(state) && !state.lacks_majority())
+    }
+
     async fn wait_for_writes(&self, audience: Audience, wait: PeerWait) -> Result<()> {
         let seq = self.read(|state, _| state.last_seq());
         self.request_acks();

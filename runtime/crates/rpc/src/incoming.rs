@@ -62,6 +62,12 @@ impl Responder {
         self
     }
 
+    /// A responder for a one-way message that this request contains.
+    #[must_use]
+    pub fn one_way(&self) -> Self {
+        Self::new(Arc::clone(&self.dispatcher), self.peer, 0)
+    }
+
     /// Whether this is a request rather than a one-way message.
     pub fn expects_reply(&self) -> bool {
         self.number != 0

@@ -185,6 +185,14 @@ pub(super) fn order(world: &mut World, node: &str, id: &str, order: Order) -> St
     try_order(world, node, id, order).unwrap().unwrap()
 }
 
+/// Pads the state. Returns whether that was saved, which it must be unless memory is full.
+pub(super) fn pad(world: &mut World, node: &str, id: &str, bytes: usize) -> bool {
+    match try_order(world, node, id, Order::Pad(bytes)) {
+        Err(ActorError::Unknown { reason, .. }) if reason.contains("max_memory_bytes") => false,
+        reply => reply.unwrap().is_ok(),
+    }
+}
+
 /// Sends an order to each guild, which is created if necessary. Returns their gold.
 pub(super) fn order_all(world: &mut World, node: &str, order: &Order) -> Vec<Result<u64, String>> {
     let (guilds, order) = (

@@ -11,8 +11,8 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::calls::forwarding::{self, handle_rejected};
 use super::calls::job::{ActorTurn, Job};
+use super::calls::order;
 use super::calls::router::ActorRouter;
 use super::calls::wire::ActorCall;
 use super::instance::cell::Rejection;
@@ -39,7 +39,8 @@ impl<A: Hosted> ActorRef<A> {
     }
 
     /// Sends a message and waits for the reply, retrying while the actor moves. The message is
-    /// handled at most once.
+    /// handled at most once. If the handler calls [`save`](super::Here::save), a crash of its host
+    /// after the reply does not undo it.
     ///
     /// # Errors
     /// [`ActorError`], which indicates whether the actor may have handled the message.
@@ -51,13 +52,13 @@ impl<A: Hosted> ActorRef<A> {
         let Actors { router, cells, .. } = &self.actors;
         let name = cells.actor_type.calls.name_of::<M>()?;
         let deadline = Instant::now() + router.timeout;
-        if let Some(cell) = cells.for_call(&self.id) {
+        if let Some(cell) = order::local_cell(cells, &self.id) {
             let (reply, replied) = oneshot::channel();
             cell.push(
                 measure(&message)?,
                 Job::new::<A>(move |turn| match turn {
                     Ok(turn) if !reply.is_closed() => {
-                        turn.handle(message, |value| drop(reply.send(Ok(value))));
+                        turn.ask(message, |value| drop(reply.send(Ok(value))));
                     }
                     Ok(_) | Err(_) => drop(reply.send(Err(message))),
                 }),
@@ -68,7 +69,7 @@ impl<A: Hosted> ActorRef<A> {
                 never = router.watch_for_deadlock(&self.id) => match never {},
             };
             message = match outcome {
-                Ok(Ok(Ok(value))) => return Ok(value),
+                Ok(Ok(Ok(reply))) => return reply.map_err(|it| ActorError::unknown(&self.id, it)),
                 Ok(Ok(Err(unhandled))) => unhandled,
                 Ok(Err(_)) => {
                     return Err(ActorError::unknown(
@@ -103,7 +104,7 @@ impl<A: Hosted> ActorRef<A> {
     /// Sends a message without waiting. Delivery is at most once: the message is lost if the
     /// actor's mailbox is full, or its host crashes or is cut off.
     ///
-    /// The caller's later calls can overtake the message only while the actor moves between hosts.
+    /// The caller's later calls do not overtake the message, even if the actor moves or sleeps.
     ///
     /// # Errors
     /// [`ActorError::NoSuchActor`] if the actor is not in the local replica,
@@ -114,22 +115,17 @@ impl<A: Hosted> ActorRef<A> {
         M: Message + Serialize + Send + 'static,
     {
         let name = self.actors.cells.actor_type.calls.name_of::<M>()?;
-        let Some(cell) = self.actors.cells.for_call(&self.id) else {
+        let Some(cell) = order::local_cell(&self.actors.cells, &self.id) else {
             return self.tell_by_name(name, &message);
         };
         let actor = self.clone();
         let bytes = measure(&message)?;
         let job = move |turn: Result<ActorTurn<'_, A>, Rejection>| match turn {
-            Ok(turn) => turn.handle(message, drop),
+            Ok(turn) => turn.tell(message),
             Err(rejection) => {
-                let Actors { router, cells, .. } = &actor.actors;
-                handle_rejected(
-                    &router.kind,
-                    &cells.untyped(),
-                    &actor.id,
-                    &rejection,
-                    || Ok(ActorCall::Message(name).encode(&actor.id, &json::encode(&message)?)),
-                );
+                order::handle_rejected(&actor.actors.router.kind, &actor.id, &rejection, || {
+                    Ok(ActorCall::Message(name).encode(&actor.id, &json::encode(&message)?))
+                });
             }
         };
         cell.push(bytes, Job::new(job));
@@ -139,10 +135,10 @@ impl<A: Hosted> ActorRef<A> {
     /// Like [`tell`](Self::tell), for a message given by its registered name and a value that
     /// serializes to its JSON.
     pub fn tell_by_name(&self, name: &str, message: &impl Serialize) -> Result<(), ActorError> {
-        let Actors { router, cells, .. } = &self.actors;
+        let router = &self.actors.router;
         let request = ActorCall::Message(name).encode(&self.id, &encode(message)?);
         router.kind.services.store.check_ready()?;
-        forwarding::send(&router.kind, &cells.untyped(), &self.id, request)
+        order::send(&router.kind, &self.id, request)
     }
 
     /// Subscribes to the events that the actor emits from now on, without taking a seat.
@@ -159,8 +155,6 @@ impl<A: Hosted> ActorRef<A> {
         name: &str,
         json: &[u8],
     ) -> Result<R, ActorError> {
-        let held = &self.actors.cells.held;
-        let router = held.wait_until_sent(router, &self.id).await?;
         let reply = router
             .call(&self.id, ActorCall::Message(name), json)
             .await?;

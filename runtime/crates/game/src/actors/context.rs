@@ -18,6 +18,7 @@ use super::instance::cell::{ActorCell, DesiredState, Rejection};
 use super::placement::epochs;
 use super::seats::seat_assignment::Seating;
 use super::snapshots::snapshot::{Award, History, PendingWrites};
+use super::snapshots::unknown_fields::UnknownFields;
 use super::{ActorError, Actors, Hosted, json};
 use crate::matchmaking::callers::status;
 use headcount_presence::Names;
@@ -81,6 +82,9 @@ pub(crate) struct HereInner {
     pub(crate) cell: Arc<ActorCell>,
     pub(crate) seating: RefCell<Seating>,
     pub(super) wants_snapshot: Flag<bool>,
+    /// Counts the calls of `save`, and wraps around.
+    pub(super) save_requests: Flag<u32>,
+    pub(super) unknown_fields: RefCell<UnknownFields>,
     pub(super) last_snapshot_at: Flag<Option<Instant>>,
     /// The number of handlers that have not replied yet.
     pub(super) pending_replies: Flag<u32>,
@@ -116,6 +120,8 @@ impl<A: Hosted> Here<A> {
             cell,
             seating: RefCell::new(seating),
             wants_snapshot: Flag::default(),
+            save_requests: Flag::default(),
+            unknown_fields: RefCell::default(),
             last_snapshot_at: Flag::default(),
             pending_replies: Flag::default(),
             writes: RefCell::default(),
@@ -200,20 +206,23 @@ impl<A: Hosted> Here<A> {
         self.warn_once(&self.0.has_warned_of_event, "an event was not sent", sent);
     }
 
-    /// Requests a snapshot. The host takes it after the handler returns, but no sooner than one
-    /// second after the previous one. In a cluster of more than three nodes, it goes only to the
-    /// host's [backup nodes](Actors::backup_nodes).
+    /// Requests a snapshot, which the host takes after the handler returns. In a cluster of more than
+    /// three nodes, it goes only to the host's [backup nodes](Actors::backup_nodes).
+    ///
+    /// For an `ask`, the host takes it at once, and holds the reply until another node has it, so a
+    /// crash of the host does not undo the call. If it cannot be saved, the caller gets
+    /// [`ActorError::Unknown`]. After a `tell` or a timer, the host takes at most one a second.
     pub fn save(&self) {
+        self.0.save_requests.update(|it| it.wrapping_add(1));
         if !self.0.wants_snapshot.replace(true) {
             self.0.cell.wake();
         }
     }
 
-    /// Takes a snapshot as soon as the actor yields, and waits until it is confirmed. A handler that
-    /// replies only then is never rolled back by the crash of its host.
+    /// Takes a snapshot as soon as the actor yields, and waits until it is confirmed.
     ///
-    /// The Raft log confirms it, so it also survives a partition, and with `data_dir` a power loss on
-    /// all nodes. The exception is a side that has proceeded without a majority: its state is discarded
+    /// The Raft log confirms it, so it survives a crash of the host, a partition, and with `data_dir` a
+    /// power loss on all nodes. The exception is a side that has proceeded without a majority: its state is discarded
     /// if the other side has kept the actor running.
     ///
     /// The save continues if the future is dropped. It must be confirmed within `limits.home_wait`.

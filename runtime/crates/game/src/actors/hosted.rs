@@ -85,18 +85,16 @@ use super::{Calls, Here, Rules};
 #[doc(alias("grain", "virtual_actor"))]
 pub trait Hosted: Actor<Context = Context<Self>> {
     /// The snapshot from which the actor is restored. It is stored as JSON, so a new field needs
-    /// `#[serde(default)]`, and a higher [`SNAPSHOT_VERSION`](Self::SNAPSHOT_VERSION).
+    /// `#[serde(default)]`. During a deploy, a host that does not know the field keeps it in its
+    /// snapshots. If the field is inside a list, that host passes the actor on instead.
     #[doc(alias = "Snapshot")]
     type Saved: Serialize + DeserializeOwned;
 
     /// The type of the events that [`Here::emit`] sends to players and followers, as JSON.
     type Event: Serialize + DeserializeOwned + Send + 'static;
 
-    /// The version of [`Saved`](Self::Saved). Raise it with each change of that type. An actor never
-    /// runs on a host whose version is lower than its snapshot's, which would drop the new fields.
-    ///
-    /// If you forget to raise it, a host warns the first time that it drops a field, unless that is
-    /// inside `#[serde(flatten)]` or an untagged enum.
+    /// The version of [`Saved`](Self::Saved). Raise it to remove a field, or to change its name, type or
+    /// meaning. An actor never runs on a host whose version is lower than its snapshot's.
     const SNAPSHOT_VERSION: u32 = 0;
 
     /// How long a seat stays reserved for a player who has disconnected.

@@ -7,7 +7,8 @@
 mod actor_ref;
 #[doc(hidden)] // for the node
 pub mod backups;
-pub(crate) mod calls;
+#[doc(hidden)] // for the node
+pub mod calls;
 mod context;
 #[doc(hidden)] // for the npm package
 pub mod durable_rooms;

@@ -2,6 +2,9 @@
 
 use std::sync::atomic::AtomicU64;
 
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
 /// The counters and gauges of one kind of actor. They last as long as the node.
 #[derive(Debug, Default)]
 pub(crate) struct KindCounters {
@@ -15,5 +18,6 @@ pub(crate) struct KindCounters {
     pub(crate) restarts: AtomicU64,
     /// One-way messages that were dropped.
     pub(crate) dropped: AtomicU64,
+    pub(crate) drop_logged_at: Mutex<Option<Instant>>,
     pub(crate) slow_handlers: AtomicU64,
 }

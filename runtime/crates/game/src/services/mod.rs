@@ -31,6 +31,7 @@ use tokio_util::task::TaskTracker;
 use self::counters::KindCounters;
 use self::side::SideHistory;
 pub use self::threads::Threads;
+use crate::actors::calls::order::Routes;
 use crate::copies::CopyStore;
 use headcount_rpc::{Dispatcher, IncomingRequest, ReceiverEvent, Serving};
 
@@ -48,6 +49,7 @@ pub struct NodeServices {
     pub(crate) hosts: TaskTracker,
     /// Tracks the tasks that hold one-way messages for moving actors.
     pub(crate) forwarders: TaskTracker,
+    pub(crate) routes: Routes,
     /// Cancelled when a leave can wait no longer for those tasks.
     pub(crate) forwarding_ended: CancellationToken,
     /// The longest time that a host on this node gives its handlers when it stops.
@@ -93,6 +95,7 @@ impl NodeServices {
             threads,
             hosts: TaskTracker::new(),
             forwarders: TaskTracker::new(),
+            routes: Routes::default(),
             forwarding_ended: CancellationToken::new(),
             handover_timeout: Mutex::default(),
             kind_counters: Mutex::default(),
@@ -155,12 +158,14 @@ impl NodeServices {
         }
         // Peers revoke the lease as soon as this node has left.
         self.leases.close();
+        // Callers can flush the held messages only until the node withdraws its request handlers.
+        self.forwarders.close();
+        let _ = timeout(HANDOVER_MARGIN, self.forwarders.wait()).await;
     }
 
     /// Waits until the one-way messages that this node holds have been sent on. At the deadline,
     /// the remaining ones are dropped, counted and logged.
     pub async fn finish_forwarding(&self, deadline: Instant) {
-        self.forwarders.close();
         let _ = timeout_at(deadline, self.forwarders.wait()).await;
         self.forwarding_ended.cancel();
         let _ = timeout(RELEASE_TIMEOUT, self.forwarders.wait()).await;

@@ -214,6 +214,17 @@ impl Store {
         self.0.shared().confirm_replication().await
     }
 
+    /// The number of this node's last operation.
+    pub fn last_seq(&self) -> u64 {
+        self.0.shared().read(|state, _| state.last_seq())
+    }
+
+    /// Waits for the peers that are not overdue, and returns whether the writes up to a
+    /// [`last_seq`](Self::last_seq) would survive this node.
+    pub async fn confirm_prompt_copy(&self, seq: u64) -> bool {
+        self.0.shared().confirm_prompt_copy(seq).await
+    }
+
     /// Asks the peers to confirm what this node has written, or the leader has for it. A peer that
     /// does not becomes overdue.
     pub fn request_acks(&self) {

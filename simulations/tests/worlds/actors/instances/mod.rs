@@ -5,5 +5,6 @@ mod bystanders;
 mod calls;
 mod deadlocks;
 mod events;
+mod order;
 pub(super) mod sleep;
 mod supervision;

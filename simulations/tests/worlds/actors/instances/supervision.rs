@@ -64,10 +64,12 @@ fn failures_that_are_minutes_apart_do_not_stop_an_actor() {
     run_default(|world| {
         let [host, ..] = create(world, "a");
         for _ in 0..3 {
-            // The second count is not saved, because a snapshot has just been taken.
-            for amount in [0, TICK_POISON] {
-                ask(world, host, "a", TallyCommand::Add(amount)).unwrap();
-            }
+            ask(world, host, "a", TallyCommand::Add(0)).unwrap();
+            // This count is not saved, because a snapshot has just been taken.
+            let tally = tallies(&world.node(host)).get("a");
+            world.on(host, async move |_| {
+                tally.tell(TallyCommand::Add(TICK_POISON)).unwrap()
+            });
             world.run_for(secs(72));
         }
         assert_eq!(ask(world, host, "a", TallyCommand::Read), Ok(0));

@@ -11,7 +11,7 @@ use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
 use crate::actors::guild::{
-    Order, cluster, create, event_count, guilds, host_of, order, other_than, persistent,
+    Order, cluster, create, event_count, guilds, host_of, order, other_than, pad, persistent,
     running_nodes, try_order,
 };
 use crate::actors::split_brain::{PROCEED_TIME, proceeding};
@@ -335,7 +335,7 @@ fn copies_count_towards_the_memory_limit_of_a_backup_node() {
         }
         let mut most_copies = 0;
         for id in &ids {
-            order(world, "n0", id, Order::Pad(400_000));
+            pad(world, "n0", id, 400_000);
             world.run_for(secs(1) / 2);
             let bytes = |node: &&str| world.node(node).stats().presence.actor_copy_bytes;
             assert!(world.running().iter().all(|node| bytes(node) <= limit));

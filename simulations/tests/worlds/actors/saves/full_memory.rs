@@ -4,7 +4,7 @@ use headcount::{Error, Presence as _};
 use headcount_simulations::World;
 
 use crate::actors::guild::{
-    Order, cluster, create, event_count, guilds, host_of, order, other_than, try_order,
+    Order, cluster, create, event_count, guilds, host_of, order, other_than, pad, try_order,
 };
 use crate::actors::instances::sleep::wait_for_sleep;
 use crate::actors::tally::run_scenario;
@@ -51,7 +51,7 @@ fn sleepers_get_their_alarms_answer_and_end() {
 
             order(world, "n0", "a", Order::SetAlarm(secs(60), secs(1)));
             order(world, "n0", "a", Order::AddAndWait(1));
-            order(world, "n0", "a", Order::Pad(1025));
+            assert!(!pad(world, "n0", "a", 1025));
             let grown = try_order(world, "n0", "a", Order::AddAndWait(10)).unwrap();
             assert!(grown.unwrap_err().contains("max_memory_bytes"));
 
@@ -94,8 +94,10 @@ fn a_state_that_has_grown_a_little_survives_a_crash_but_cannot_keep_growing() {
             let host = create(world, "n0", "a");
             let caller = other_than(world, &[&host]);
             let save = |world: &mut World, padding| {
-                order(world, &caller, "a", Order::Pad(padding));
-                try_order(world, &caller, "a", Order::AddAndWait(1)).unwrap()
+                let is_saved = pad(world, &caller, "a", padding);
+                let confirmed = try_order(world, &caller, "a", Order::AddAndWait(1)).unwrap();
+                assert_eq!(is_saved, confirmed.is_ok());
+                confirmed
             };
             save(world, padding).unwrap();
             fill_memory(world);

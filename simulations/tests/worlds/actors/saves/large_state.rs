@@ -2,7 +2,7 @@
 
 use actix::prelude::*;
 use headcount::Node;
-use headcount::actors::{Actors, Calls, Here, Hosted};
+use headcount::actors::{ActorError, Actors, Calls, Here, Hosted};
 use headcount_simulations::{Simulation, World};
 use serde::{Deserialize, Serialize};
 
@@ -78,10 +78,21 @@ fn run(
 }
 
 fn grow(world: &mut World, node: &str, bytes: usize) -> Option<(usize, String)> {
+    try_grow(world, node, bytes).ok()
+}
+
+#[track_caller]
+fn grow_beyond(world: &mut World, node: &str, bytes: usize, limit: &str) {
+    let error = try_grow(world, node, bytes).unwrap_err();
+    let is_unknown = matches!(error, ActorError::Unknown { .. });
+    assert!(is_unknown && error.to_string().contains(limit), "{error}");
+}
+
+fn try_grow(world: &mut World, node: &str, bytes: usize) -> Result<(usize, String), ActorError> {
     let level = levels(&world.node(node)).get("one");
     let reply = world.on(node, async move |_| level.ask(Grow(bytes)).await);
     world.run_for(secs(2));
-    reply.ok()
+    reply
 }
 
 #[test]
@@ -103,7 +114,7 @@ fn an_actor_that_cannot_be_saved_fails_instead_of_resuming_from_an_older_state()
         run(
             |config| config.limits.max_value_bytes = 1000,
             |world, host, other| {
-                grow(world, other, 1000).unwrap();
+                grow_beyond(world, other, 1000, "max_value_bytes");
                 if is_graceful {
                     world.leave(host);
                 } else {
@@ -139,7 +150,7 @@ fn an_actor_that_could_be_saved_again_resumes_after_a_crash() {
                     .unwrap();
             });
             world.run_for(secs(1));
-            grow(world, other, 2000).unwrap();
+            grow_beyond(world, other, 2000, "max_memory_bytes");
             world.on(other, async |presence| {
                 headcount::Presence::del(&presence, "cache").await.unwrap();
             });

@@ -1,4 +1,4 @@
-//! A deploy that changes an actor's state loses nothing, if its kind declares a version.
+//! A deploy that changes an actor's state loses nothing, with or without a version.
 
 use std::error::Error;
 use std::time::Duration;
@@ -101,6 +101,7 @@ enum Build {
     Old,
     NewWithoutVersion,
     New,
+    WithoutPets,
     Migrating,
 }
 
@@ -110,6 +111,7 @@ async fn serve(server: Server, builds: &[Build]) -> ServerResult {
         Build::Old => node.actors::<Player<Old, 0>>("player").host().await?,
         Build::NewWithoutVersion => node.actors::<Player<New, 0>>("player").host().await?,
         Build::New => node.actors::<Player<New, 1>>("player").host().await?,
+        Build::WithoutPets => node.actors::<Player<Old, 1>>("player").host().await?,
         Build::Migrating => node.actors::<Player<New, 2>>("player").host().await?,
     };
     std::future::pending().await
@@ -179,11 +181,36 @@ fn with_a_version_a_rolling_deploy_loses_no_new_field_and_logs_nothing() {
 
 #[test]
 #[ignore = "slow"]
-fn without_a_version_a_host_warns_of_the_field_that_it_drops() {
+fn without_a_version_an_old_host_keeps_the_field_that_it_does_not_know() {
     run(3, &[Build::Old, Build::NewWithoutVersion], |world| {
-        assert!(deploy(world) > 0);
-        let warnings = warnings_with("drops the field \"pets\"");
-        assert!((1..=2).contains(&warnings.len()), "{warnings:?}");
+        assert_eq!(deploy(world), 0);
+        assert_eq!(warnings_with("snapshot"), [""; 0]);
+    });
+}
+
+#[test]
+fn an_unknown_field_survives_a_rollback_until_a_higher_version_removes_it() {
+    use Build::{New, NewWithoutVersion, Old, WithoutPets};
+    const BUILDS: &[Build] = &[
+        Old,
+        NewWithoutVersion,
+        Old,
+        NewWithoutVersion,
+        WithoutPets,
+        New,
+    ];
+    run(2, BUILDS, |world| {
+        for (count, pets) in [
+            (2, Some(2)),
+            (1, None),
+            (1, Some(3)),
+            (1, None),
+            (0, Some(0)),
+        ] {
+            restart(world, "n0");
+            restart(world, "n1");
+            assert_eq!(buy(world, count), vec![Ok(pets); PLAYERS]);
+        }
     });
 }
 

@@ -41,6 +41,8 @@ pub(crate) struct Outgoing {
     /// The epoch and the sequence number of the last snapshot.
     epoch: u64,
     sequence: u64,
+    /// The number of this node's last operation when the pointer or a replicated snapshot was written.
+    written_at: u64,
     copy: Option<Box<OutgoingCopy>>,
 }
 
@@ -59,8 +61,17 @@ impl Outgoing {
         Self {
             epoch,
             sequence: 0,
+            written_at: 0,
             copy: None,
         }
+    }
+
+    /// Records a write to the replica of this size, unless that is zero. Returns the size.
+    fn record_write(&mut self, kind: &ActorKind, bytes: usize) -> usize {
+        if bytes > 0 {
+            self.written_at = last_operation(kind);
+        }
+        bytes
     }
 
     /// Whether the backup nodes must not store the next snapshot, because that could lose or hide
@@ -78,7 +89,7 @@ impl Outgoing {
         // This fails only if the node has stopped. The pointer and its copies then remain.
         let stored =
             (self.copy).take_if(|it| kind.store_snapshot(claim, &it.snapshot, true).is_ok());
-        stored.map_or(0, |copy| copy.snapshot.len())
+        self.record_write(kind, stored.map_or(0, |copy| copy.snapshot.len()))
     }
 }
 
@@ -152,6 +163,7 @@ impl ActorCell {
             *outgoing = Outgoing {
                 epoch: claim.epoch,
                 sequence,
+                written_at: last_operation(kind),
                 copy: None,
             };
             return kind.mark_current(&claim);
@@ -182,7 +194,9 @@ impl ActorCell {
         copy.snapshot = snapshot.into_boxed_slice().into();
         copy.replicated = replicated;
         copy.follow(&plan);
-        copy.write_pointer(kind, &claim)?;
+        let pointer_bytes = copy.write_pointer(kind, &claim)?;
+        let full_bytes = usize::from(replicated == sequence) * copy.snapshot.len();
+        outgoing.record_write(kind, pointer_bytes + full_bytes);
         drop(outgoing);
         if reach == Reach::Backups {
             kind.outbox.notify_saved(Arc::clone(&self.id));
@@ -202,6 +216,7 @@ impl ActorCell {
             let ignores_memory_limit = self.allowance.covers(&copy.snapshot);
             self.kind.store_full(&claim, &full, ignores_memory_limit)?;
             copy.replicated = sequence;
+            outgoing.written_at = last_operation(&self.kind);
         }
         Ok(())
     }
@@ -228,7 +243,8 @@ impl ActorCell {
             }
             Some(copy) => {
                 copy.follow(plan);
-                copy.write_pointer(&self.kind, &claim).unwrap_or(0)
+                let bytes = copy.write_pointer(&self.kind, &claim).unwrap_or(0);
+                outgoing.record_write(&self.kind, bytes)
             }
         }
     }
@@ -272,6 +288,16 @@ impl ActorCell {
         })
     }
 
+    /// If a snapshot, or a later one, is on one backup node or on its way to all nodes, the last
+    /// operation of this node that a restore needs to find it.
+    pub(in crate::actors) fn restorable_after(&self, sequence: u64) -> Option<u64> {
+        let outgoing = self.outgoing.lock();
+        let has_left = outgoing.copy.as_ref().is_none_or(|copy| {
+            copy.replicated >= sequence || copy.nodes.iter().any(|it| it.1 >= Some(sequence))
+        });
+        has_left.then_some(outgoing.written_at)
+    }
+
     /// The copy that a backup node lacks, and whether it would be the node's first.
     pub(super) fn copy_for(&self, origin: Origin) -> Option<(Record, bool)> {
         let key = self.kind.key(SAVED_PREFIX, &self.claim().creation_id);
@@ -290,6 +316,8 @@ impl ActorCell {
     /// Records an acknowledgement. Returns whether the pointer must be updated.
     pub(super) fn acknowledge(&self, origin: Origin, epoch: u64, sequence: u64) -> bool {
         let mut outgoing = self.outgoing.lock();
+        // The waiting task reads the result under this lock.
+        self.copy_acknowledged.notify_one();
         let is_current = outgoing.epoch == epoch;
         let named = (outgoing.copy.as_mut().filter(|_| is_current))
             .and_then(|copy| copy.nodes.iter_mut().find(|(it, _)| it.origin == origin));
@@ -297,6 +325,10 @@ impl ActorCell {
             std::mem::replace(acked, Some(sequence).max(*acked)).is_none()
         })
     }
+}
+
+fn last_operation(kind: &ActorKind) -> u64 {
+    kind.services.store.last_seq()
 }
 
 /// Whether a snapshot can be sent as a copy, and later be stored in the field `full`.

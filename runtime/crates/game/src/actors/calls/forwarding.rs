@@ -1,34 +1,36 @@
 //! Undelivered one-way messages.
 //!
 //! The sender of a `tell` does not retry. If the actor is moving, restarting or asleep, the node
-//! that has the message therefore holds it and sends it on when the actor runs again. A graceful
-//! leave waits for that. Any other undelivered message is dropped, counted and logged.
+//! that has the message therefore holds it until the actor has handled it. A graceful leave waits
+//! for that. Any other undelivered message is dropped, counted and logged.
 //!
-//! Invariant: while a node holds messages for an actor, no later call passes through that node.
+//! Invariants: while a node holds messages for an actor, no later call passes through that node. A
+//! message has one holder, so a caller keeps its [order](super::order) by asking that node alone.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::NodeId;
 use headcount_cluster::platform::executor::sleep;
 use headcount_cluster::primitives::backoff::RETRY_BACKOFF;
-use headcount_rpc::{RequestError, Requests};
+use headcount_rpc::{Requests, envelope};
 use parking_lot::{Mutex, ReentrantMutex};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::router::ActorRouter;
+use super::job::Job;
 use super::wire::ActorCall;
-use crate::actors::ActorError;
-use crate::actors::instance::cell::{ActorCells, MAX_MAILBOX_BYTES, Rejection};
+use crate::actors::instance::cell::{ActorCell, ActorCells, MAX_MAILBOX_BYTES, Rejection};
 use crate::actors::placement::host_status::Hosts;
 use crate::actors::placement::kind::ActorKind;
+use crate::actors::placement::placement_record::PlacementClaim;
 
-/// How long a message waits for its actor.
-const HOLD_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long messages wait for their actor to handle one of them.
+pub(super) const HOLD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The minimum interval between two warnings for a kind.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -36,187 +38,248 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// What a held message costs besides its encoded bytes.
 const MESSAGE_OVERHEAD_BYTES: usize = 64;
 
+/// The size at which a request with forwarded messages is closed.
+const BATCH_BYTES: usize = 256 << 10;
+
+pub(super) const TOO_MANY_MESSAGES: &str = "too many messages are waiting for moving actors";
+
 /// The held messages of one kind. Together they may be as large as one mailbox.
 #[derive(Default)]
 pub(crate) struct HeldMessages {
-    /// Stays locked while a queue is sent, so that no other thread's call gets in between. Sending
-    /// can hold a message again.
+    /// Stays locked while a queue is passed to a local actor, so that no other thread's call gets in
+    /// between. That can hold a message again.
     queues: ReentrantMutex<RefCell<Queues>>,
-    /// The queues that have not been sent completely. Without any, calls skip the lock.
+    /// The queues that have not been delivered completely. Without any, calls skip the lock.
     unsent: AtomicUsize,
-    warned_at: Mutex<Option<Instant>>,
+    /// The actors of this node's host.
+    hosted: Mutex<Option<Weak<ActorCells>>>,
 }
 
 #[derive(Default)]
 struct Queues {
-    by_id: BTreeMap<String, Vec<Bytes>>,
+    by_id: BTreeMap<String, VecDeque<Bytes>>,
     bytes: usize,
 }
 
+/// Why a queue is no longer held.
+enum QueueEnd {
+    /// It is empty, or its actor has ended.
+    Done,
+    RunsHere,
+    Failed(&'static str),
+}
+
 impl HeldMessages {
+    pub(crate) fn of(kind: &ActorKind) -> Arc<Self> {
+        kind.services.shared_instance(&kind.name, Self::default)
+    }
+
+    pub(in crate::actors) fn set_hosted_cells(&self, cells: Weak<ActorCells>) {
+        *self.hosted.lock() = Some(cells);
+    }
+
+    pub(in crate::actors) fn clear_hosted_cells(&self) {
+        *self.hosted.lock() = None;
+    }
+
     pub(crate) fn contains(&self, id: &str) -> bool {
         self.unsent.load(Ordering::Acquire) > 0
             && self.queues.lock().borrow().by_id.contains_key(id)
     }
 
-    /// Waits until an actor's messages have been sent on, for at most the router's timeout. Returns
-    /// a router with the time that is left.
-    pub(in crate::actors) async fn wait_until_sent(
-        &self,
-        router: &ActorRouter,
-        id: &str,
-    ) -> Result<ActorRouter, ActorError> {
-        let mut router = router.clone();
+    /// Waits until the messages that this node has received for an actor are handled or dropped.
+    pub(super) async fn flush(&self, id: &str) {
         let mut backoff = RETRY_BACKOFF;
-        while self.contains(id) {
-            let began_at = Instant::now();
-            sleep(backoff.next_span().min(router.timeout)).await;
-            router.timeout = router.timeout.saturating_sub(began_at.elapsed());
-            if router.timeout.is_zero() {
-                return Err(ActorError::NotReached {
-                    id: id.to_owned(),
-                    reason: "an earlier message is still waiting for a host to start it".to_owned(),
-                });
+        loop {
+            // A mailbox hands its messages to the queue before its cell is removed.
+            let cell = self.cell(id);
+            if !self.contains(id) {
+                let Some(cell) = cell else { return };
+                let (report, is_reached) = oneshot::channel();
+                cell.push(0, Job::barrier(|it| _ = report.send(it)));
+                if is_reached.await == Ok(true) {
+                    return;
+                }
+            }
+            sleep(backoff.next_span()).await;
+        }
+    }
+
+    fn cell(&self, id: &str) -> Option<Arc<ActorCell>> {
+        let cells = self.hosted.lock().as_ref()?.upgrade()?;
+        cells.get(id)
+    }
+
+    fn hold(
+        self: Arc<Self>,
+        kind: &Arc<ActorKind>,
+        id: &str,
+        request: Bytes,
+    ) -> Result<(), String> {
+        let queues = self.queues.lock();
+        let mut held = queues.borrow_mut();
+        if held.bytes > 0 && held.bytes + cost(&request) > MAX_MAILBOX_BYTES {
+            return Err(TOO_MANY_MESSAGES.to_owned());
+        }
+        held.bytes += cost(&request);
+        let queue = held.by_id.entry(id.to_owned()).or_default();
+        queue.push_back(request);
+        if queue.len() == 1 {
+            self.unsent.fetch_add(1, Ordering::Release);
+            let (this, task_kind, id) = (Arc::clone(&self), Arc::clone(kind), id.to_owned());
+            let forwarding = kind.services.forwarders.token();
+            kind.services.threads.node.spawn(async move || {
+                this.forward(&task_kind, &id).await;
+                drop(forwarding);
+            });
+        }
+        Ok(())
+    }
+
+    /// Delivers an actor's queue, wherever the actor runs next.
+    async fn forward(&self, kind: &Arc<ActorKind>, id: &str) {
+        let ended = &kind.services.forwarding_ended;
+        let mut deadline = Instant::now() + HOLD_TIMEOUT;
+        let mut backoff = RETRY_BACKOFF;
+        let end = loop {
+            ended.run_until_cancelled(sleep(backoff.next_span())).await;
+            let Ok(Some(claim)) = kind.claim(id) else {
+                break QueueEnd::Done;
+            };
+            if self.cell(id).is_some_and(|cell| cell.accepts_calls()) {
+                break QueueEnd::RunsHere;
+            }
+            if let Some(host) = remote_host(kind, id, &claim) {
+                let sent = self.send_batch(kind, id, host).await;
+                if !self.remove_front(id, sent) {
+                    return;
+                }
+                if sent > 0 {
+                    (deadline, backoff) = (Instant::now() + HOLD_TIMEOUT, RETRY_BACKOFF);
+                }
+            }
+            if kind.services.leaving.is_cancelled() && !kind.has_other_host() {
+                break QueueEnd::Failed("this node is leaving, and no other hosts its kind");
+            }
+            if Instant::now() >= deadline || ended.is_cancelled() {
+                break QueueEnd::Failed("no host has started it in time");
+            }
+        };
+        self.end_queue(kind, id, &end);
+    }
+
+    /// Sends the first messages of a queue. Returns how many must not be sent again.
+    async fn send_batch(&self, kind: &ActorKind, id: &str, host: NodeId) -> usize {
+        let limits = kind.services.dispatcher.limits();
+        let (request, count) = {
+            let queues = self.queues.lock();
+            let held = queues.borrow();
+            let mut room = BATCH_BYTES.min(limits.max_message_bytes / 2);
+            let mut batch: Vec<&[u8]> = Vec::new();
+            for request in held.by_id[id].iter().take(limits.max_handled_requests) {
+                if !batch.is_empty() && cost(request) > room {
+                    break;
+                }
+                room = room.saturating_sub(cost(request));
+                batch.push(request);
+            }
+            let request = ActorCall::Forward.encode(id, &envelope::encode(&batch));
+            (request, batch.len())
+        };
+        let requests = Requests::new(&kind.services.dispatcher).timeout(HOLD_TIMEOUT);
+        let reply = requests.ask_bytes(host, &kind.request_name, request);
+        let ended = &kind.services.forwarding_ended;
+        // A leave sends a last batch, but does not wait for it.
+        let reply = tokio::select! {
+            biased;
+            reply = reply => reply,
+            () = ended.cancelled() => return count,
+        };
+        match reply {
+            Ok(reply) => envelope::decode(&reply).map_or(count, |(it, _)| count.min(it)),
+            Err(error) if error.may_have_been_executed() => {
+                record_dropped(kind, id, count, &error.to_string());
+                count
+            }
+            Err(_) => 0,
+        }
+    }
+
+    /// Removes messages from a queue, and the queue with its last one. Returns whether any remain.
+    fn remove_front(&self, id: &str, count: usize) -> bool {
+        let queues = self.queues.lock();
+        let Queues { by_id, bytes } = &mut *queues.borrow_mut();
+        if let Some(queue) = by_id.get_mut(id) {
+            *bytes -= queue.drain(..count).map(|it| cost(&it)).sum::<usize>();
+            if !queue.is_empty() {
+                return true;
             }
         }
-        Ok(router)
+        by_id.remove(id);
+        self.unsent.fetch_sub(1, Ordering::Release);
+        false
     }
-}
 
-/// Sends a one-way message to its actor's host, or holds it if that is handing the actor over.
-pub(crate) fn send(
-    kind: &Arc<ActorKind>,
-    cells: &Arc<ActorCells>,
-    id: &str,
-    request: Bytes,
-) -> Result<(), ActorError> {
-    let requests = Requests::new(&kind.services.dispatcher);
-    requests.check_size(&request).map_err(ActorError::invalid)?;
-    let claim = kind
-        .claim(id)?
-        .ok_or_else(|| ActorError::NoSuchActor { id: id.to_owned() })?;
-    if !claim.has_host() || cells.held.contains(id) {
-        handle_rejected(kind, cells, id, &Rejection::Moving, || Ok(request));
-    } else {
-        send_to(claim.node, kind, cells, id, request);
-    }
-    Ok(())
-}
-
-fn send_to(host: NodeId, kind: &Arc<ActorKind>, cells: &Arc<ActorCells>, id: &str, request: Bytes) {
-    match kind.send_one_way(host, &request) {
-        Ok(()) => {}
-        Err(RequestError::NotServed { .. }) => {
-            handle_rejected(kind, cells, id, &Rejection::Moving, || Ok(request));
+    fn end_queue(&self, kind: &ActorKind, id: &str, end: &QueueEnd) {
+        // The mailbox may reject this node's own messages, which changes their route.
+        let _routes = kind.services.routes.lock();
+        let queues = self.queues.lock();
+        let requests = {
+            let mut held = queues.borrow_mut();
+            let requests = held.by_id.remove(id).unwrap_or_default();
+            held.bytes -= requests.iter().map(cost).sum::<usize>();
+            requests
+        };
+        match end {
+            QueueEnd::Done => {}
+            QueueEnd::RunsHere => {
+                for request in requests {
+                    (kind.services.dispatcher).send_to_self(&kind.request_name, request);
+                }
+            }
+            QueueEnd::Failed(reason) => record_dropped(kind, id, requests.len(), reason),
         }
-        Err(error) => record_dropped(kind, cells, id, 1, &error.to_string()),
+        self.unsent.fetch_sub(1, Ordering::Release);
     }
+}
+
+/// The other node that runs an actor. For one that is asleep, it asks a host to start it.
+fn remote_host(kind: &ActorKind, id: &str, claim: &PlacementClaim) -> Option<NodeId> {
+    if claim.is_asleep()
+        && let Some(host) = Hosts::read(kind).for_actor(kind, id, claim, None)
+    {
+        // If this is lost, the next round repeats it.
+        drop(kind.send_one_way(host.clone(), &ActorCall::Wake.encode(id, &[])));
+    }
+    let is_remote = claim.has_host() && claim.node != kind.services.me;
+    (is_remote && kind.hosts().contains(&claim.node)).then(|| claim.node.clone())
 }
 
 /// Handles a one-way message that was rejected. `encode` returns its request.
 pub(in crate::actors) fn handle_rejected(
     kind: &Arc<ActorKind>,
-    cells: &Arc<ActorCells>,
     id: &str,
     rejection: &Rejection,
     encode: impl FnOnce() -> Result<Bytes, String>,
 ) {
     let held = match rejection {
         Rejection::Ended => Ok(()),
-        Rejection::Moving => encode().and_then(|request| hold(kind, cells, id, request)),
+        Rejection::Moving => encode().and_then(|it| HeldMessages::of(kind).hold(kind, id, it)),
         Rejection::NoLease | Rejection::Full(_) => Err(rejection.to_string()),
     };
     if let Err(reason) = held {
-        record_dropped(kind, cells, id, 1, &reason);
+        record_dropped(kind, id, 1, &reason);
     }
 }
 
-fn hold(
-    kind: &Arc<ActorKind>,
-    cells: &Arc<ActorCells>,
-    id: &str,
-    request: Bytes,
-) -> Result<(), String> {
-    let queues = cells.held.queues.lock();
-    let mut held = queues.borrow_mut();
-    if held.bytes > 0 && held.bytes + cost(&request) > MAX_MAILBOX_BYTES {
-        return Err("too many messages are waiting for moving actors".to_owned());
-    }
-    held.bytes += cost(&request);
-    let queue = held.by_id.entry(id.to_owned()).or_default();
-    queue.push(request);
-    if queue.len() == 1 {
-        cells.held.unsent.fetch_add(1, Ordering::Release);
-        let (task_kind, cells, id) = (Arc::clone(kind), Arc::clone(cells), id.to_owned());
-        let node = &kind.services.threads.node;
-        let forwarding = kind.services.forwarders.token();
-        node.spawn(async move || {
-            forward(&task_kind, &cells, &id).await;
-            drop(forwarding);
-        });
-    }
-    Ok(())
-}
-
-/// Waits until an actor runs again, and sends it its held messages in order.
-async fn forward(kind: &Arc<ActorKind>, cells: &Arc<ActorCells>, id: &str) {
-    let deadline = Instant::now() + HOLD_TIMEOUT;
-    let mut backoff = RETRY_BACKOFF;
-    let host = loop {
-        let ended = &kind.services.forwarding_ended;
-        ended.run_until_cancelled(sleep(backoff.next_span())).await;
-        let Ok(Some(claim)) = kind.claim(id) else {
-            break Ok(None);
-        };
-        let is_hosted_here = cells.is_hosted.load(Ordering::Relaxed);
-        let is_running = if is_hosted_here && claim.node == kind.services.me {
-            cells.get(id).is_some_and(|cell| cell.accepts_calls())
-        } else {
-            claim.has_host() && kind.hosts().contains(&claim.node)
-        };
-        if is_running {
-            break Ok(Some(claim.node));
-        }
-        if claim.is_asleep()
-            && let Some(host) = Hosts::read(kind).for_actor(kind, id, &claim, None)
-        {
-            // If this is lost, the next round repeats it.
-            drop(kind.send_one_way(host.clone(), &ActorCall::Wake.encode(id, &[])));
-        }
-        if kind.services.leaving.is_cancelled() && !kind.has_other_host() {
-            break Err("this node is leaving, and no other hosts its kind");
-        }
-        if Instant::now() >= deadline || ended.is_cancelled() {
-            break Err("no host has started it in time");
-        }
-    };
-    let queues = cells.held.queues.lock();
-    let requests = {
-        let mut held = queues.borrow_mut();
-        let requests = held.by_id.remove(id).unwrap_or_default();
-        held.bytes -= requests.iter().map(cost).sum::<usize>();
-        requests
-    };
-    match host {
-        Ok(Some(host)) => {
-            for request in requests {
-                send_to(host.clone(), kind, cells, id, request);
-            }
-        }
-        // The actor has ended.
-        Ok(None) => {}
-        Err(reason) => record_dropped(kind, cells, id, requests.len() as u64, reason),
-    }
-    cells.held.unsent.fetch_sub(1, Ordering::Release);
-}
-
-fn record_dropped(kind: &ActorKind, cells: &ActorCells, id: &str, count: u64, reason: &str) {
+pub(super) fn record_dropped(kind: &ActorKind, id: &str, count: usize, reason: &str) {
     if kind.is_matchmaker() {
         // Only a cancellation is sent this way, and its ticket times out.
         return;
     }
-    let total = kind.counters().dropped.fetch_add(count, Ordering::Relaxed) + count;
-    let mut warned_at = cells.held.warned_at.lock();
+    let (counters, count) = (kind.counters(), count as u64);
+    let total = counters.dropped.fetch_add(count, Ordering::Relaxed) + count;
+    let mut warned_at = counters.drop_logged_at.lock();
     if warned_at.is_some_and(|at| at.elapsed() < WARNING_INTERVAL) {
         return;
     }
@@ -226,6 +289,6 @@ fn record_dropped(kind: &ActorKind, cells: &ActorCells, id: &str, count: u64, re
         {reason}. This node has dropped {total} for this kind so far", kind.name);
 }
 
-fn cost(request: &Bytes) -> usize {
+pub(super) fn cost(request: &Bytes) -> usize {
     request.len() + MESSAGE_OVERHEAD_BYTES
 }

@@ -33,6 +33,11 @@ impl Job {
         }))
     }
 
+    /// A job that only reports whether the actor has reached it.
+    pub(super) fn barrier(report: impl FnOnce(bool) + Send + 'static) -> Self {
+        Self(Box::new(|turn| report(turn.is_ok())))
+    }
+
     pub(crate) fn run<A: Hosted>(self, ActorTurn { actor, ctx, here }: ActorTurn<'_, A>) {
         self.0(Ok(AnyTurn { actor, ctx, here }));
     }

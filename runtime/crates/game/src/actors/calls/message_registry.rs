@@ -89,13 +89,17 @@ where
     M: Message<Result: Serialize> + DeserializeOwned + 'static,
 {
     match serde_json::from_slice::<M>(json) {
-        Ok(message) => turn.handle(message, |reply| match json::encode(&reply) {
-            Ok(json) => CallStatus::Done.send(responder, &json),
-            Err(error) => {
-                CallStatus::Failed(format!("its reply cannot be serialized as JSON: {error}"))
-                    .send(responder, &[]);
+        Ok(message) if responder.expects_reply() => turn.ask(message, |reply| {
+            let encode = |reply| {
+                json::encode(&reply)
+                    .map_err(|error| format!("its reply cannot be serialized as JSON: {error}"))
+            };
+            match reply.and_then(encode) {
+                Ok(json) => CallStatus::Done.send(responder, &json),
+                Err(reason) => CallStatus::Failed(reason).send(responder, &[]),
             }
         }),
+        Ok(message) => turn.tell(message),
         Err(error) => turn.here.0.cell.kind.reject_invalid(
             responder,
             format!("the message is not a valid {}: {error}", type_name::<M>()),
@@ -104,9 +108,39 @@ where
 }
 
 impl<A: Hosted> ActorTurn<'_, A> {
+    /// Handles a message whose caller waits. `reply` gets the result, or why the outcome is unknown.
+    ///
+    /// An asynchronous handler may call `save` at any time before it replies, so its reply waits for a
+    /// snapshot after any such call.
+    pub(crate) fn ask<M: Message>(
+        self,
+        message: M,
+        reply: impl FnOnce(Result<M::Result, String>) + 'static,
+    ) where
+        A: Handler<M>,
+    {
+        let here = self.here.clone();
+        let earlier_saves = here.0.save_requests.get();
+        self.handle(message, move |value| {
+            if here.0.save_requests.get() == earlier_saves {
+                reply(Ok(value));
+            } else {
+                here.reply_when_saved(Box::new(|saved| reply(saved.map(|()| value))));
+            }
+        });
+    }
+
+    /// Handles a one-way message.
+    pub(crate) fn tell<M: Message>(self, message: M)
+    where
+        A: Handler<M>,
+    {
+        self.handle(message, drop);
+    }
+
     /// Calls the handler. If it replies synchronously, a snapshot that is due is written before the
     /// reply.
-    pub(crate) fn handle<M: Message>(mut self, message: M, reply: impl FnOnce(M::Result) + 'static)
+    fn handle<M: Message>(mut self, message: M, reply: impl FnOnce(M::Result) + 'static)
     where
         A: Handler<M>,
     {

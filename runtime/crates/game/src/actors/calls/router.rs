@@ -15,6 +15,7 @@ use headcount_presence::Error;
 use headcount_presence::types::reserved_keys::CLAIM_PREFIX;
 use tokio::time::Instant;
 
+use super::order;
 use super::wire::{ActorCall, CallStatus};
 use crate::actors::ActorError;
 use crate::actors::backups::fetch::describe_outage;
@@ -164,7 +165,11 @@ impl ActorRouter {
         match call {
             ActorCall::Create if self.kind.services.store.is_closed() => Err(Error::Closed.into()),
             ActorCall::Create => self.host_for_create(id),
-            ActorCall::Message(_) | ActorCall::Seat(..) | ActorCall::Admit | ActorCall::Wake => {
+            ActorCall::Message(_)
+            | ActorCall::Seat(..)
+            | ActorCall::Admit
+            | ActorCall::Wake
+            | ActorCall::Forward => {
                 let claim = self.lookup_claim(id, deadline).await?;
                 if !claim.is_asleep() {
                     return Ok(claim.node);
@@ -205,6 +210,10 @@ impl ActorRouter {
         deadline: Instant,
     ) -> Result<Bytes, ActorError> {
         let host = self.target_host(id, call, deadline).await?;
+        if !order::may_call(&self.kind, id, &host) {
+            let reason = "an earlier message is still on its way from another host";
+            return Err(not_reached(id, reason));
+        }
         let requests =
             Requests::new(&self.kind.services.dispatcher).timeout(deadline - Instant::now());
         let reply = requests

@@ -20,6 +20,9 @@ pub(crate) enum ActorCall<'a> {
     Admit,
     /// Starts the actor if it is asleep. It has no reply.
     Wake,
+    /// One-way messages that the caller has held. A list of their requests follows, and the reply is
+    /// the number that the actor has handled.
+    Forward,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

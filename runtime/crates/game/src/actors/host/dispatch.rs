@@ -2,6 +2,7 @@
 //! the actor's thread.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use headcount_cluster::NodeId;
@@ -15,7 +16,7 @@ use crate::actors::calls::wire::{ActorCall, CallStatus, SeatCall};
 use crate::actors::instance::cell::{Rejection, TypedCells};
 use crate::actors::placement::kind::ActorKind;
 use crate::actors::{Hosted, json};
-use headcount_rpc::{IncomingRequest, ReceiverEvent, RequestReceiver, Responder};
+use headcount_rpc::{IncomingRequest, ReceiverEvent, RequestReceiver, Responder, envelope};
 
 /// A request to create an actor.
 pub(super) struct CreateRequest {
@@ -90,6 +91,7 @@ pub(super) fn receiver<A: Hosted>(
                     turn.admit(&value).send(responder, &[]);
                 });
             }
+            ActorCall::Forward => enqueue_forwarded(&kind, &cells, id, &value, responder),
             ActorCall::Wake => cells.wake_if_asleep(&kind, id),
             ActorCall::Create => match create.try_reserve() {
                 Ok(permit) => permit.send(CreateRequest {
@@ -120,18 +122,71 @@ fn enqueue_one_way<A: Hosted>(
             None if kind.services.leaving.is_cancelled() => Rejection::Moving,
             None => Rejection::NoLease,
         };
-        return handle_rejected(kind, &cells.untyped(), id, &rejection, || Ok(request));
+        return handle_rejected(kind, id, &rejection, || Ok(request));
     };
     let kind = Arc::clone(kind);
-    let cells = cells.untyped();
     let id = Arc::clone(&cell.id);
     cell.push(
         request.len(),
         Job::new(move |turn| match turn {
             Ok(turn) => serve(turn),
-            Err(rejection) => handle_rejected(&kind, &cells, &id, &rejection, || Ok(request)),
+            Err(rejection) => handle_rejected(&kind, &id, &rejection, || Ok(request)),
         }),
     );
+}
+
+/// Queues the messages that another node has held. That node keeps those that the actor does not
+/// handle here. They may pass the messages that this node holds, which have other callers.
+fn enqueue_forwarded<A: Hosted>(
+    kind: &ActorKind,
+    cells: &TypedCells<A>,
+    id: &str,
+    requests: &Bytes,
+    responder: Responder,
+) {
+    let one_way = responder.one_way();
+    let receipt = Arc::new(Receipt {
+        handled: AtomicUsize::new(0),
+        responder: Some(responder),
+    });
+    let Some(cell) = cells.get(id) else {
+        return cells.wake_if_asleep(kind, id);
+    };
+    let decoded = codec::decode_next::<Vec<&[u8]>>(&mut &requests[..]);
+    for (position, mut rest) in decoded.unwrap_or_default().into_iter().enumerate() {
+        let serve = match codec::decode_next::<(&str, ActorCall<'_>)>(&mut rest) {
+            Ok((_, ActorCall::Message(name))) => cells.actor_type.calls.by_name(name),
+            Ok(_) | Err(_) => Err("a forwarded call is not a message".to_owned()),
+        };
+        let (value, responder) = (requests.slice_ref(rest), one_way.one_way());
+        let receipt = Arc::clone(&receipt);
+        let job = Job::new::<A>(move |turn| {
+            // After a rejection, the later ones must come again too.
+            let is_next = receipt.handled.load(Ordering::Acquire) == position;
+            if let (Ok(turn), true) = (turn, is_next) {
+                receipt.handled.store(position + 1, Ordering::Release);
+                match serve {
+                    Ok(serve) => serve(turn, &value, responder),
+                    Err(reason) => turn.here.0.cell.kind.reject_invalid(responder, reason),
+                }
+            }
+        });
+        cell.push(rest.len(), job);
+    }
+}
+
+/// Counts the forwarded messages that were handled, and replies when none is left in the mailbox.
+struct Receipt {
+    handled: AtomicUsize,
+    responder: Option<Responder>,
+}
+
+impl Drop for Receipt {
+    fn drop(&mut self) {
+        if let Some(responder) = self.responder.take() {
+            responder.reply(envelope::encode(self.handled.get_mut()).into());
+        }
+    }
 }
 
 /// A call whose caller waits for the reply.

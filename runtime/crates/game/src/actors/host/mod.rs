@@ -265,14 +265,16 @@ async fn spawn_host(
             exits: exit,
             live_terms: RefCell::default(),
         };
-        host.cells.is_hosted.store(true, Ordering::Relaxed);
+        host.cells
+            .held
+            .set_hosted_cells(Arc::downgrade(&host.cells));
         tokio::select! {
             biased;
             () = host.hand_over_on_stop(serving) => {}
             () = sender.run() => {}
             () = host.run(Inputs { claims, leases, creations, exits }) => {}
         }
-        host.cells.is_hosted.store(false, Ordering::Relaxed);
+        host.cells.held.clear_hosted_cells();
         host.cells.unreadable.lock().clear();
         host.kind.counters().unreadable.store(0, Ordering::Relaxed);
         host.kind.counters().asleep.store(0, Ordering::Relaxed);
@@ -444,11 +446,6 @@ impl ActorHost {
         let prefix = self.kind.key(CLAIM_PREFIX, "").len();
         let changes = if let Some(WatchEvent::Change(change)) = event {
             self.count_sleeper(&change);
-            if self.runner.idle_timeout.is_some()
-                && let Ok(id) = str::from_utf8(&change.key[prefix..])
-            {
-                self.sleepers.borrow_mut().note_change(id);
-            }
             vec![change]
         } else {
             self.cells.by_id.read().keys().cloned().for_each(&mut mark);

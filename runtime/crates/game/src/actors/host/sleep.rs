@@ -15,7 +15,6 @@ use tokio::time::Instant;
 use super::placement::ReconcileResult;
 use super::rebalance::{MoveTarget, PlannedMove};
 use super::{ActorHost, PendingIds};
-use crate::actors::calls::wire::ActorCall;
 use crate::actors::instance::supervision::PanicCounts;
 use crate::actors::placement::placement_record::PlacementClaim;
 
@@ -25,16 +24,10 @@ const MAX_SLEEPS_PER_ROUND: usize = 5_000;
 /// How long other hosts leave an alarm to the preferred one.
 const ALARM_TAKEOVER_DELAY: Duration = Duration::from_secs(10);
 
-/// How long other hosts leave it to an actor's last host to wake it. Messages that were on their way
-/// as it fell asleep are held there, and later calls must not overtake them.
-const LAST_HOST_WINDOW: Duration = Duration::from_secs(1);
-
 #[derive(Default)]
 pub(super) struct Sleepers {
     /// The sleeping actors for which a call has arrived.
     called: BTreeSet<Arc<str>>,
-    /// When each claim last changed, for about [`LAST_HOST_WINDOW`].
-    changed_at: BTreeMap<Arc<str>, Instant>,
     /// When to look at each sleeping actor that has an alarm.
     due: BTreeMap<Arc<str>, WallMs>,
     by_time: BTreeSet<(WallMs, Arc<str>)>,
@@ -45,17 +38,6 @@ impl Sleepers {
     pub(super) fn forget(&mut self, id: &str) {
         self.called.remove(id);
         self.unschedule(id);
-    }
-
-    /// Notes that an actor may have fallen asleep.
-    pub(super) fn note_change(&mut self, id: &str) {
-        self.changed_at.insert(id.into(), Instant::now());
-    }
-
-    fn has_just_fallen_asleep(&self, id: &str) -> bool {
-        self.changed_at
-            .get(id)
-            .is_some_and(|at| at.elapsed() < LAST_HOST_WINDOW)
     }
 
     fn schedule(&mut self, id: &Arc<str>, at: WallMs) {
@@ -92,10 +74,6 @@ impl ActorHost {
         let Some(timeout) = self.runner.idle_timeout else {
             return;
         };
-        self.sleepers
-            .borrow_mut()
-            .changed_at
-            .retain(|_, at| at.elapsed() < LAST_HOST_WINDOW);
         let mut allowed = MAX_SLEEPS_PER_ROUND;
         let now = Instant::now();
         for (id, cell) in self.cells.by_id.read().iter() {
@@ -146,15 +124,6 @@ impl ActorHost {
                 self.sleepers.borrow_mut().schedule(id, at);
                 return Ok(true);
             }
-        }
-        if claim.node != self.kind.services.me
-            && self.sleepers.borrow().has_just_fallen_asleep(id)
-            && self.hosts().has_room(|host| *host == claim.node)
-        {
-            // If this is lost, the retry repeats it.
-            let wake = ActorCall::Wake.encode(id, &[]);
-            drop(self.kind.send_one_way(claim.node.clone(), &wake));
-            return Ok(false);
         }
         self.take_over(id, claim, PanicCounts::default()).await
     }

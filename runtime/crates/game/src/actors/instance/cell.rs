@@ -34,9 +34,8 @@ pub(in crate::actors) const MAX_MAILBOX_BYTES: usize = 16 << 20;
 /// The actors of one kind on this node.
 pub(crate) struct ActorCells<T: ?Sized = dyn Send + Sync> {
     pub(in crate::actors) by_id: RwLock<BTreeMap<Arc<str>, Arc<ActorCell>>>,
-    /// Whether a host keeps its actors here. Each Rust type of one kind has its own cells.
-    pub(in crate::actors) is_hosted: AtomicBool,
-    pub(crate) held: HeldMessages,
+    /// Each Rust type of one kind has its own cells, but they share these.
+    pub(in crate::actors) held: Arc<HeldMessages>,
     /// The actors whose snapshot this host could not read, by id.
     pub(in crate::actors) unreadable: Mutex<BTreeMap<Arc<str>, UnreadableSnapshot>>,
     /// The sleeping actors that have been called, until the host takes them from here.
@@ -61,14 +60,14 @@ pub(crate) struct UnreadableSnapshot {
 
 impl<A: Hosted> TypedCells<A> {
     pub(crate) fn for_kind(kind: &ActorKind) -> Arc<Self> {
+        let held = HeldMessages::of(kind);
         kind.services.shared_instance(&kind.name, || Self {
             actor_type: ActorType {
                 calls: Calls::for_actor(),
                 layout: LayoutCache::default(),
             },
             by_id: RwLock::default(),
-            is_hosted: AtomicBool::new(false),
-            held: HeldMessages::default(),
+            held,
             unreadable: Mutex::default(),
             wake_requests: Mutex::default(),
             has_wake_requests: Notify::new(),
@@ -150,7 +149,10 @@ pub(crate) struct ActorCell {
     pub(crate) is_waiting: AtomicBool,
     /// Whether it is a match whose seats are all reserved for absent players.
     pub(in crate::actors) is_deserted: AtomicBool,
+    /// Whether this node's messages to the actor's earlier hosts are known to have arrived.
+    pub(in crate::actors) is_route_clear: AtomicBool,
     pub(in crate::actors) outgoing: Mutex<Outgoing>,
+    pub(in crate::actors) copy_acknowledged: Notify,
     pub(in crate::actors) allowance: Allowance,
     pub(in crate::actors) fences: Fences,
     state: Mutex<CellState>,
@@ -201,7 +203,9 @@ impl ActorCell {
             is_stopping: AtomicBool::new(false),
             is_waiting: AtomicBool::new(false),
             is_deserted: AtomicBool::new(false),
+            is_route_clear: AtomicBool::new(false),
             outgoing,
+            copy_acknowledged: Notify::new(),
             allowance: Allowance::default(),
             fences: Fences::default(),
             state: Mutex::new(state),

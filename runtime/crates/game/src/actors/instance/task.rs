@@ -193,9 +193,10 @@ impl ActorTask {
         let (seating, saved) = Seating::parse(&snapshot)?;
         let header = Header::parse(&snapshot)?;
         versions::check(&header, A::SNAPSHOT_VERSION)?;
-        let decode = |json| versions::decode::<A>(&self.cell, &header, json);
-        let saved = saved.map(decode).transpose()?;
+        let decode = |json| versions::decode::<A>(&header, json);
+        let (saved, unknown_fields) = saved.map(decode).transpose()?.unzip();
         let here = Here::new(Arc::clone(&self.cell), seating, data);
+        (here.0.unknown_fields).replace(unknown_fields.unwrap_or_default());
         here.0.next_event_number.set(header.next_event.unwrap_or(0));
         here.0.has_stopped.set(header.has_stopped);
         let kind = &self.cell.kind;

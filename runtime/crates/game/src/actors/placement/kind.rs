@@ -44,7 +44,6 @@ pub(crate) struct ActorKind {
     pub(in crate::actors) outbox: Outbox,
     counters: OnceLock<Arc<KindCounters>>,
     warn_once: Once,
-    pub(in crate::actors) dropped_field_warning: Once,
 }
 
 impl ActorKind {
@@ -91,7 +90,6 @@ impl ActorKind {
             outbox: Outbox::default(),
             counters: OnceLock::new(),
             warn_once: Once::new(),
-            dropped_field_warning: Once::new(),
         })
     }
 

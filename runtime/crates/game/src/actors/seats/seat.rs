@@ -73,15 +73,13 @@ impl<A: Hosted> Seat<A> {
     pub(crate) async fn acquire(actor: ActorRef<A>, player: String) -> Result<Self, ActorError> {
         check_name("the player name", &player)?;
         let router = actor.actors.router.clone();
-        let held = &actor.actors.cells.held;
-        let joining = held.wait_until_sent(&router, &actor.id).await?;
         // Subscribe first, so that the player receives the events that `joined` emits.
         let updates = Updates::open(&router, &actor.id, Some(player.clone())).await?;
         let session = router.kind.services.store.session();
         session.sadd(router.kind.key(SEATED_PREFIX, &actor.id), &player)?;
         // Cancelling here does not free the seat immediately, because it may be reserved for the
         // player's next attempt.
-        joining
+        router
             .call(&actor.id, ActorCall::Seat(SeatCall::Join, &player), &[])
             .await?;
         Ok(Self {

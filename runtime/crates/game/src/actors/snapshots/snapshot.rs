@@ -6,6 +6,7 @@
 //!
 //! A snapshot is one line of JSON with the seats and the [`Header`], then the actor's own JSON.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -19,12 +20,14 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::replies::HeldReply;
 use crate::actors::backups::outgoing::Reach;
 use crate::actors::seats::seat_assignment::Seating;
 use crate::actors::{ActorError, Here, Hosted, json};
 use crate::leaderboard::award::award;
 
-/// The minimum interval between snapshots. Seat changes, alarms, awards and awaited saves bypass it.
+/// The minimum interval between snapshots. Seat changes, alarms, awards, awaited saves and the replies
+/// that wait for a snapshot bypass it.
 pub(in crate::actors) const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the first line of a snapshot holds besides the seats.
@@ -73,13 +76,22 @@ pub(crate) struct Award {
     pub(in crate::actors) points: i64,
 }
 
-/// The saves and awards that an actor has begun. It does not end before they are done.
+/// The saves, awards and replies that an actor has begun. It does not end before they are done.
 #[derive(Default)]
 pub(crate) struct PendingWrites {
     /// Each receives the result of the next snapshot.
-    waiters: Vec<oneshot::Sender<Result<(), ActorError>>>,
+    waiters: Vec<(SaveScope, oneshot::Sender<Result<(), ActorError>>)>,
     awards: Vec<Award>,
-    count: usize,
+    /// While a task sends them, the replies that wait for its next snapshot.
+    pub(super) replies: Option<Vec<HeldReply>>,
+    pub(super) count: usize,
+}
+
+/// The nodes that must get an awaited snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SaveScope {
+    Backups,
+    AllNodes,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde passes a reference
@@ -201,7 +213,7 @@ impl<A: Hosted> Here<A> {
         let next_event = next_event.filter(|number| inner.has_moved.get() && *number > 0);
         let reach = if inner.has_moved.get() {
             Reach::Final
-        } else if waiters.is_empty() && awards.is_empty() {
+        } else if awards.is_empty() && waiters.iter().all(|it| it.0 == SaveScope::Backups) {
             Reach::Backups
         } else {
             Reach::All
@@ -218,6 +230,7 @@ impl<A: Hosted> Here<A> {
             is_blank: json.as_ref().is_ok_and(|json| self.update_history(json)),
         };
         let written = json.and_then(|json| {
+            let json = (inner.unknown_fields.borrow_mut()).merge_into(json);
             let snapshot = [&header.encode(&inner.seating.borrow())[..], b"\n", &json].concat();
             let saved_bytes = &cell.kind.services.snapshot_bytes;
             saved_bytes.fetch_add(snapshot.len() as u64, Ordering::Relaxed);
@@ -235,7 +248,7 @@ impl<A: Hosted> Here<A> {
             "a snapshot could not be saved",
             written.clone().map_err(|error| error.to_string()),
         );
-        for waiter in waiters {
+        for (_, waiter) in waiters {
             drop(waiter.send(written.clone()));
         }
         let mut seating = inner.seating.borrow_mut();
@@ -325,23 +338,15 @@ impl<A: Hosted> Here<A> {
         award: Option<Award>,
         finish: impl AsyncFnOnce(&Self, Result<(), ActorError>) -> T + 'static,
     ) -> oneshot::Receiver<T> {
-        let (waiter, written) = oneshot::channel();
+        let written = self.next_snapshot(SaveScope::AllNodes);
         let mut writes = self.0.writes.borrow_mut();
         let writes = writes.get_or_insert_default();
         writes.count += 1;
         writes.awards.extend(award.clone());
-        writes
-            .waiters
-            .extend(self.0.cell.exit().is_none().then_some(waiter));
-        self.request_snapshot_now();
-        self.0.cell.wake();
         let (sender, receiver) = oneshot::channel();
         let here = self.clone();
         let task = async move {
-            let written = written
-                .await
-                .unwrap_or_else(|_| Err(here.0.cell.exited_unconfirmed()));
-            drop(sender.send(finish(&here, written).await));
+            drop(sender.send(finish(&here, written.await).await));
             here.end_write(award.as_ref());
         };
         // Boxed, so that all actor types share the code of one tokio task.
@@ -349,7 +354,22 @@ impl<A: Hosted> Here<A> {
         receiver
     }
 
-    fn end_write(&self, award: Option<&Award>) {
+    /// Requests an immediate snapshot, as a part of a pending write. The future has its result.
+    pub(super) fn next_snapshot(
+        &self,
+        scope: SaveScope,
+    ) -> impl Future<Output = Result<(), ActorError>> + use<A> {
+        let (waiter, written) = oneshot::channel();
+        let cell = Arc::clone(&self.0.cell);
+        let mut writes = self.0.writes.borrow_mut();
+        let waiters = &mut writes.get_or_insert_default().waiters;
+        waiters.extend(cell.exit().is_none().then_some((scope, waiter)));
+        self.request_snapshot_now();
+        cell.wake();
+        written.map(move |it| it.unwrap_or_else(|_| Err(cell.exited_unconfirmed())))
+    }
+
+    pub(super) fn end_write(&self, award: Option<&Award>) {
         let mut slot = self.0.writes.borrow_mut();
         let Some(writes) = slot.as_mut() else { return };
         if let Some(at) = writes.awards.iter().position(|other| Some(other) == award) {
