@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 use super::isolation::Isolation;
+use super::surviving_writes::SurvivingWrites;
 use super::timers::ClockCheck;
 use crate::collections::blob::Blob;
 use crate::crdts::Erasure;
@@ -49,6 +50,7 @@ pub(crate) struct ExpiryChecks {
     isolation: Option<Isolation>,
     /// Whether expired keys are kept, because there can be no leader.
     is_suspended: bool,
+    pub(super) surviving_writes: SurvivingWrites,
 }
 
 #[derive(Debug)]
@@ -75,6 +77,7 @@ impl State {
             isolation.limit_to(now);
         }
         self.finish_expiry_check(now);
+        self.restore_deadlines(now);
         for _ in 0..self.batch_sizes.slice_entries {
             let Some(key) = self.replica.keyspace.deadlines.pop_due(now) else {
                 break;
@@ -165,16 +168,18 @@ impl State {
         removal: &Erasure<'_>,
         now: WallMs,
     ) {
-        // The leader acts only for an author that cannot, so that a list is not restored twice.
-        let is_task_of_this_node = |author| {
-            author == self.origin()
-                || self.peers.get(&author).is_none_or(|peer| !peer.up) && self.is_leader()
-        };
-        let author =
-            (self.unobserved_renewal(key, removal, now)).map(|it| self.past_node_behind(it));
-        if author.is_some_and(is_task_of_this_node) {
+        let author = self.unobserved_renewal(key, removal, now);
+        if author.is_some_and(|it| self.acts_for(it)) {
             self.replica.restore_key(key, removal, now);
         }
+    }
+
+    /// Whether this node repairs an origin's writes. The leader does so only for an author that cannot,
+    /// so that a list is not restored twice.
+    pub(super) fn acts_for(&self, origin: Origin) -> bool {
+        let author = self.past_node_behind(origin);
+        author == self.origin()
+            || self.peers.get(&author).is_none_or(|peer| !peer.up) && self.is_leader()
     }
 
     /// Follows up another node's removal of an expired key, which had this deadline here.

@@ -3,4 +3,5 @@
 pub(super) mod expiry;
 mod isolation;
 mod mark_sweep;
+pub(super) mod surviving_writes;
 pub(super) mod timers;

@@ -318,6 +318,11 @@ impl State {
             if let Some(deadline) = deadline {
                 self.complete_expiry(key, deadline, now);
             }
+        } else if let Action::Del { key, .. } = op.action
+            && let Some(deadline) = self.stored_deadline(key.0)
+        {
+            self.replica.apply(author, seq, op, raw, now);
+            self.record_deletion(key.0, deadline, Some(self.origins.name(author)));
         } else {
             self.replica.apply(author, seq, op, raw, now);
         }

@@ -28,8 +28,8 @@ pub(crate) struct SnapshotLoader {
     last_id: u64,
     /// Whether a snapshot over the limit was reported, and none has fitted since.
     is_too_large: bool,
-    /// The keys whose past deadlines the merge has removed.
-    expired: Vec<(Blob, WallMs)>,
+    /// The keys whose deadlines the merge has removed.
+    removed_deadlines: Vec<(Blob, WallMs)>,
 }
 
 #[derive(Debug)]
@@ -212,8 +212,7 @@ impl State {
         }
     }
 
-    /// Merges one slice, if a merge is in progress, and completes the expiry of the keys whose past
-    /// deadlines it removes.
+    /// Merges one slice, if a merge is in progress, and follows up the deadlines that it removes.
     pub(crate) fn merge_slice(&mut self, now: WallMs) {
         if !self.snapshot_loader.is_merging() {
             return;
@@ -222,12 +221,15 @@ impl State {
         self.merge_or_sweep_slice(now);
         let removed = self.replica.keyspace.removed_deadlines.take();
         let loader = &mut self.snapshot_loader;
-        let is_past = |(_, deadline): &(Blob, WallMs)| *deadline <= now;
-        (loader.expired).extend(removed.into_iter().flatten().filter(is_past));
+        (loader.removed_deadlines).extend(removed.into_iter().flatten());
         // A later chunk may have the key's new deadline.
         if (loader.current.as_ref()).is_none_or(|load| load.chunks.is_empty()) {
-            for (key, deadline) in std::mem::take(&mut loader.expired) {
-                self.complete_expiry(&key, deadline, now);
+            for (key, deadline) in std::mem::take(&mut loader.removed_deadlines) {
+                if deadline <= now {
+                    self.complete_expiry(&key, deadline, now);
+                } else {
+                    self.record_deletion(&key, deadline, None);
+                }
             }
         }
     }

@@ -184,6 +184,12 @@ impl KeyState {
         }
     }
 
+    /// The registers of all fields, and of the string.
+    pub(crate) fn registers(&self) -> impl Iterator<Item = &Register> {
+        let fields = self.hash().into_iter().flat_map(|it| it.registers.values());
+        fields.chain([self.string()])
+    }
+
     pub(crate) fn expiry(&self) -> &[ExpiryEntry] {
         match self {
             Self::Composite(composite) => &composite.expiry,

@@ -14,5 +14,6 @@ mod pitfalls;
 mod rollback;
 mod stale_deadlines;
 mod stored_bytes;
+mod surviving_writes;
 pub(super) mod tombstones;
 mod watching;
