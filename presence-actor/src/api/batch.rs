@@ -186,6 +186,7 @@ impl Writer<'_> {
     delegate! { self: &mut Self => self.state.replica;
         // Keys
         del(keys: Names<'_>) now -> Result<usize>;
+        flush_key(key: &[u8]) now -> Result<()>;
         expire_at(key: Key<'_>, at: WallMs) now -> Result<bool>;
         persist(key: Key<'_>) now -> Result<bool>;
         rename_key(source: Key<'_>, target: Key<'_>) now -> Result<()>;
@@ -239,6 +240,7 @@ impl Writer<'_> {
         execute_as_primary(command: &AtomicCommand) now -> Result<AtomicReply>;
         confirm_round() -> Confirmation;
         order_after_primary();
+        become_primary_candidate();
         set_redis_address(address: SocketAddr, host: Option<(String, u16)>);
         // Topics
         publish(topic: &[u8], payload: &[u8]) -> Result<usize>;

@@ -253,6 +253,10 @@ pub struct Limits {
     /// Whether this node may become the primary, which follows from the setting `resp.mode`.
     #[doc(hidden)]
     pub is_primary_candidate: bool,
+    /// Whether stored hashes may be sorted sets that release 0.1.3 has written in primary mode, which was
+    /// not its default.
+    #[doc(hidden)]
+    pub may_have_unmarked_sorted_sets: bool,
     /// The setting `zone`, over which voters are spread.
     #[doc(hidden)]
     pub zone: Option<String>,
@@ -321,6 +325,7 @@ impl Default for Limits {
             client_grace: Duration::from_secs(5),
             gossip_interval: Duration::from_millis(200),
             is_primary_candidate: false,
+            may_have_unmarked_sorted_sets: false,
             zone: None,
         }
     }

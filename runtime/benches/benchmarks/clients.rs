@@ -289,7 +289,7 @@ impl Cluster {
             .args(["--name", &format!("n{node}")])
             .args(["--listen", &self.addresses[node]])
             .args(["--seeds", &self.addresses.join(",")])
-            .args(["--resp-listen", &resp_listen])
+            .args(["--resp-listen", &resp_listen, "--resp-mode", "local"])
             .env(
                 "HEADCOUNT_RESP_MAX_CONNECTIONS",
                 self.max_connections.to_string(),

@@ -27,7 +27,7 @@ sealed class Fixture(string program) : IDisposable
         };
         foreach (var name in start.Environment.Keys.Where(name => name.StartsWith("HEADCOUNT_")).ToArray())
             start.Environment.Remove(name);
-        string[] all = ["RESP_LISTEN=127.0.0.1:0", "CLIENT_GRACE=5m", "DETECTION_TIME=6s", .. settings];
+        string[] all = ["RESP_LISTEN=127.0.0.1:0", "RESP_MODE=local", "CLIENT_GRACE=5m", "DETECTION_TIME=6s", .. settings];
         foreach (var setting in all.Select(it => it.Split('=')))
             start.Environment[$"HEADCOUNT_{setting[0]}"] = setting[1];
         var process = Start(start);

@@ -110,7 +110,7 @@ export interface NodeOptions {
   };
   /** Enables the server for Redis clients. See `docs/guides/redis/redis-clients.md`. */
   resp?: {
-    /** With `"primary"`, all nodes act as one Redis. See `docs/guides/redis/primary-mode.md`. Default `"local"`. */
+    /** With `"primary"`, all nodes act as one Redis. See `docs/guides/redis/primary-mode.md`. Default `"primary"`. */
     mode?: "local" | "primary";
     /** An `ip:port` or a port range. Without a password it must be a loopback address. */
     listen?: string;

@@ -362,7 +362,8 @@ impl Config {
         limits.client_grace = self.client_grace;
         limits.gossip_interval = self.gossip_interval;
         limits.home_requires = self.home_requires;
-        limits.is_primary_candidate = self.resp.mode == RespMode::Primary;
+        limits.is_primary_candidate = self.resp.is_primary_candidate();
+        limits.may_have_unmarked_sorted_sets = self.resp.has_chosen_primary();
         limits.zone.clone_from(&self.zone);
         limits.voters = self.voter_ids().unwrap_or_default();
         limits

@@ -18,8 +18,10 @@ use super::{Config, ConfigError};
 #[derive(Clone, PartialEq)]
 #[non_exhaustive]
 pub struct RespConfig {
-    /// Where the commands of Redis clients are executed. Default [`RespMode::Local`].
+    /// Where the commands of Redis clients are executed. Default [`RespMode::Primary`].
     pub mode: RespMode,
+    /// Whether a setting or the builder has chosen the mode.
+    pub(crate) is_mode_chosen: bool,
     /// The `ip:port` or port range to listen on. Without a password, it must be a loopback address.
     pub listen: Option<String>,
     /// The path of a Unix socket to listen on.
@@ -65,10 +67,10 @@ pub struct RespConfig {
 pub enum RespMode {
     /// On the client's node, except for atomic commands. Clients at different nodes see eventually
     /// consistent data.
-    #[default]
     Local,
     /// On the primary, which is one of the nodes with this mode. Clients at all such nodes see one
     /// Redis, and can use scripts and `WATCH`.
+    #[default]
     Primary,
 }
 
@@ -86,6 +88,7 @@ impl Default for RespConfig {
     fn default() -> Self {
         Self {
             mode: RespMode::default(),
+            is_mode_chosen: false,
             listen: None,
             unix_socket: None,
             password: None,
@@ -127,13 +130,23 @@ impl fmt::Debug for RespConfig {
                 "max_presence_subscriptions",
                 &self.max_presence_subscriptions,
             )
-            .finish()
+            .finish_non_exhaustive()
     }
 }
 
 impl RespConfig {
     pub(crate) fn is_enabled(&self) -> bool {
         self.listen.is_some() || self.unix_socket.is_some()
+    }
+
+    /// Whether primary mode was asked for, instead of being the default.
+    pub(crate) fn has_chosen_primary(&self) -> bool {
+        self.is_mode_chosen && self.mode == RespMode::Primary
+    }
+
+    /// Whether this node is preferred as the leader, which executes the commands of Redis clients.
+    pub(crate) fn is_primary_candidate(&self) -> bool {
+        self.mode == RespMode::Primary && (self.is_enabled() || self.is_mode_chosen)
     }
 
     /// All users and their passwords, without the trailing line break that a secret read from a
@@ -228,7 +241,7 @@ impl RespConfig {
                 "set",
                 "unset, because this binary was built without the feature `resp`",
             ),
-            _ if self.mode == RespMode::Primary && cfg!(not(feature = "resp")) => (
+            _ if self.has_chosen_primary() && cfg!(not(feature = "resp")) => (
                 "resp.mode",
                 "\"primary\"",
                 "\"local\", because this binary was built without the feature `resp`",

@@ -514,6 +514,7 @@ impl Setting {
             Field::RespMode(field) => {
                 let mode = parse_text(value).and_then(|text| RespMode::parse(&text));
                 *field(config) = mode.ok_or_else(|| invalid("\"local\" or \"primary\""))?;
+                config.resp.is_mode_chosen = true;
             }
             Field::Backend(field) => {
                 let given = parse_text(value).ok_or_else(|| invalid(BACKENDS))?;
@@ -756,7 +757,7 @@ mod tests {
             Field::Texts(_) | Field::Secrets(_) => list("other"),
             Field::KeyMode(_) => quoted("accept"),
             Field::HomeRequires(_) => quoted("any"),
-            Field::RespMode(_) => quoted("primary"),
+            Field::RespMode(_) => quoted("local"),
             Field::Backend(_) => quoted("redis://127.0.0.1:1"),
             Field::Duration(..) => quoted("777ms"),
             Field::Bool(field) => bare((!*field(&mut Config::default())).to_string()),

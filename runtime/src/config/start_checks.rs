@@ -7,7 +7,7 @@
 use headcount_cluster::ClusterConfig;
 
 use super::setting::discarded_settings;
-use super::{Config, ConfigError, Interface, RespMode};
+use super::{Config, ConfigError, Interface};
 
 impl Config {
     /// `cluster` is the result of [`cluster_config`](Self::cluster_config).
@@ -52,7 +52,7 @@ impl Config {
         let resp = &self.resp;
         let has_key = !self.keys.is_empty() || self.keys_file.is_some();
         // It then executes the commands of other nodes' clients, as their users.
-        let can_be_primary = resp.mode == RespMode::Primary;
+        let can_be_primary = resp.is_primary_candidate();
         let (is_set, needed) = match key {
             "key_mode" => (has_key, "`keys` or `keys_file`"),
             "http_token" => (self.http.is_some(), "`http`"),

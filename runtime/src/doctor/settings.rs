@@ -155,7 +155,7 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
             config.resp.is_enabled() && !is_primary_mode && config.cluster_size != 1,
             Finding::note(
                 "the Redis port is in local mode, so a client can miss the latest writes at other nodes",
-                "For programs that were written for Redis, set resp.mode = \"primary\" on all nodes.",
+                "For programs that were written for Redis, remove `resp.mode` from all nodes.",
             ),
         ),
         (

@@ -105,10 +105,11 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets where the commands of Redis clients are executed. Choose [`RespMode::Primary`] for
-    /// programs that were written for Redis.
+    /// Sets where the commands of Redis clients are executed. The default is
+    /// [`RespMode::Primary`], in which all nodes act as one Redis.
     pub fn resp_mode(mut self, mode: RespMode) -> Self {
         self.config.resp.mode = mode;
+        self.config.resp.is_mode_chosen = true;
         self
     }
 

@@ -155,7 +155,7 @@ async fn prepare_for_ready(node: Node, by: ReadyBy) -> ReadyBy {
         // After `ready`, an operator may stop the next node or copy this node's file.
         drop(node.save(1, FIRST_SYNC_TIMEOUT).await);
     }
-    if node.dispatcher.limits().is_primary_candidate {
+    if node.dispatcher.limits().may_have_unmarked_sorted_sets {
         node.actor.end_legacy_sorted_sets().await;
     }
     by

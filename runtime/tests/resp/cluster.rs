@@ -245,6 +245,45 @@ fn dbsize_and_flushall_cover_all_keys_except_internal_ones() {
 }
 
 #[test]
+fn a_flush_spares_the_ephemeral_entries_of_embedding_programs() {
+    for mode in [
+        headcount::config::RespMode::Local,
+        headcount::config::RespMode::Primary,
+    ] {
+        let a = start_with("a", |config| config.resp.mode = mode);
+        let b = start_with("b", |config| {
+            config.resp.mode = mode;
+            config.seeds = vec![a.me().addr.to_string()];
+        });
+        let (owned, session) = (b.presence().owned(), b.presence().session());
+        block_on(async {
+            owned.sadd("online", "bob").await.unwrap();
+            session.hset("rooms", "b", "1").await.unwrap();
+            owned.set("server", "b").await.unwrap();
+            owned.rpush("queue", "bob").await.unwrap();
+        });
+        let (mut client, mut server) = (connect(&a), connect(&a));
+        until("the entries have arrived", || client.call("DBSIZE") == ":4");
+        server.call("OWNED SADD online cat");
+        assert_replies(
+            &mut client,
+            r#"SADD online ann -> :1
+            HSET rooms a 1 -> :1
+            RPUSH queue ann -> :2
+            SET other 1 -> +OK
+            FLUSHALL -> +OK
+            DBSIZE -> :4
+            SMEMBERS online -> *["bob"]
+            HGETALL rooms -> *["b" "1"]
+            LRANGE queue 0 -1 -> *["bob"]
+            GET server -> "b"
+            "#,
+        );
+        assert_eq!(server.read_reply(), "closed");
+    }
+}
+
+#[test]
 fn a_scan_returns_all_stable_members_and_another_node_rejects_its_cursor() {
     let nodes = three_nodes();
     let [mut client, mut other, _] = nodes.each_ref().map(connect);

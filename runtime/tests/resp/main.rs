@@ -25,13 +25,14 @@ const MAX_SCRIPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Held by the tests that open thousands of sockets, which together exceed the file limit.
 static MANY_SOCKETS: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
-/// Starts a node on which no timer ends during a test, unless `change` shortens it.
+/// Starts a node in local mode on which no timer ends during a test, unless `change` says otherwise.
 fn try_start(name: &str, change: impl FnOnce(&mut Config)) -> Result<Node, NodeError> {
     let mut config = runtime_harness::nodes::config(name);
     config.client_grace = Duration::from_mins(10);
     config.resp.liveness_timeout = Duration::from_hours(1);
     config.resp.script_timeout = MAX_SCRIPT_TIMEOUT;
     config.resp.listen = Some("127.0.0.1:0".to_owned());
+    config.resp.mode = headcount::config::RespMode::Local;
     change(&mut config);
     block_on(NodeBuilder::from(config).start())
 }

@@ -89,6 +89,17 @@ impl State {
         }
     }
 
+    /// Announces that this node has Redis clients in primary mode, which a simulated node can have
+    /// without a port.
+    pub fn become_primary_candidate(&mut self) {
+        if !std::mem::replace(&mut self.replica.limits.is_primary_candidate, true) {
+            self.invalidate_view();
+            for peer in self.linked_peers() {
+                self.send_redis_role(peer);
+            }
+        }
+    }
+
     /// The Redis ports of the peers in this node's view, each with whether the peer is linked.
     pub fn redis_addresses(&self) -> impl Iterator<Item = (&NodeId, (String, u16), bool)> {
         self.peers_in_view().filter_map(|(_, peer)| {

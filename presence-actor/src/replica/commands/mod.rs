@@ -5,6 +5,7 @@ mod award_records;
 mod counters;
 mod dumps;
 mod edit;
+mod flush;
 mod hashes;
 mod history;
 mod keys;

@@ -64,7 +64,10 @@ impl Replica {
 
     /// Ends the rule of release 0.1.3 for later writes. The node must be ready.
     pub fn end_legacy_sorted_sets(&mut self, now: WallMs) {
-        if self.limits.is_primary_candidate && !self.closed && self.marked_since().is_none() {
+        if self.limits.may_have_unmarked_sorted_sets
+            && !self.closed
+            && self.marked_since().is_none()
+        {
             self.write_value(Owner::SHARED, MARKED_SINCE_KEY, b"", None, None, now);
         }
     }
@@ -72,7 +75,7 @@ impl Replica {
     fn is_legacy_sorted_set(&self, fields: &Fields) -> bool {
         let until = match self.marked_since() {
             Some(since) => since,
-            None if !self.limits.is_primary_candidate => return false,
+            None if !self.limits.may_have_unmarked_sorted_sets => return false,
             None => Hlc(u64::MAX),
         };
         fields

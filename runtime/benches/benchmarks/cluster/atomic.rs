@@ -49,6 +49,7 @@ impl Cluster {
                 &listens[n],
             ]);
             command.args(["--seeds", &listens.join(","), "--cluster-size", "3"]);
+            command.args(["--resp-mode", "local"]);
             Competitor::start(command.args(["--resp-listen", &ports[n]])).expect("the program runs")
         };
         let mut nodes: Vec<Competitor> = (0..listens.len()).map(start).collect();

@@ -28,6 +28,10 @@ pub(super) async fn accept(
     mut streams: mpsc::UnboundedReceiver<DuplexStream>,
 ) {
     while let Some(stream) = streams.recv().await {
+        if server.settings.is_primary_mode {
+            #[allow(clippy::redundant_closure_for_method_calls)] // the method has one lifetime
+            server.store.write(|store| store.become_primary_candidate());
+        }
         let client = Client::new(&server, server.clients.next_id(), None, None);
         let guard = ClientGuard::new(&server, client);
         tokio::task::spawn_local(super::connection::serve(Box::new(stream), guard));

@@ -114,7 +114,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) resp_listen: Option<String>,
     /// Where the commands of Redis clients are executed. With `primary`, all nodes act as one Redis,
-    /// with Lua and transactions [default: local]
+    /// with Lua and transactions [default: primary]
     #[arg(long, value_name = "local|primary")]
     pub(crate) resp_mode: Option<String>,
     /// Whether a node on a network address needs a cluster key in `HEADCOUNT_KEYS` or the

@@ -10,30 +10,38 @@ use crate::redis_cluster::{FIXED_VOTERS, PRIMARY, servers};
 use crate::wait::blocking_until;
 
 #[test]
-fn a_node_without_a_majority_sends_its_clients_elsewhere_until_it_has_one() {
+fn a_node_without_a_majority_sends_its_data_clients_elsewhere_and_keeps_the_others() {
     let settings = format!("{PRIMARY}\ndetection_time = '3s'");
     let [a, b, c] = servers([&*settings; 3]);
     a.until_diagnosed("no problems");
-    let [mut owner, mut subscriber] = [a.connect(), a.connect()];
+    let [mut owner, mut subscriber, mut publisher, mut cache] = [(); 4].map(|()| a.connect());
+    cache.call("GET session");
     owner.call("OWNED SADD online alice");
     subscriber.call("SUBSCRIBE news");
     b.node.pause();
     c.node.pause();
-    assert_eq!([owner.read_reply(), subscriber.read_reply()], ["closed"; 2]);
+    assert_eq!(cache.read_reply(), "closed");
     assert_eq!(["/health", "/ready"].map(|it| a.get(it).0), [200, 503]);
     assert!(a.call("ROLE").contains("slave") && a.call("SENTINEL MASTERS").contains("o_down"));
-    for command in [
-        "SENTINEL GET-MASTER-ADDR-BY-NAME test",
-        "OWNED SADD online bob",
-    ] {
+    for command in ["SENTINEL GET-MASTER-ADDR-BY-NAME test", "SCARD online"] {
         assert!(a.call(command).starts_with("-TRYAGAIN"), "{command}");
     }
+    assert!(owner.call("GET session").starts_with("-TRYAGAIN"));
+    for command in ["OWNED SADD online bob", "TRACK lobby bob {}"] {
+        assert_eq!(owner.call(command), ":1", "{command}");
+    }
+    assert_eq!(publisher.call("PRESENCECOUNT lobby"), "*[:1 :1]");
+    assert_eq!(publisher.call("PUBLISH news hello"), ":1");
+    assert!(subscriber.read_reply().contains("hello"));
     a.until_metric("headcount_serving 0");
     a.until_diagnosed("there is no majority");
     b.node.signal(Signal::CONT);
     c.node.signal(Signal::CONT);
     blocking_until("it serves again", || {
         a.get("/ready").0 == 200 && a.call("ROLE").contains("master")
+    });
+    blocking_until("its entries are everywhere", || {
+        b.call("SCARD online") == ":2"
     });
 }
 
@@ -101,7 +109,7 @@ fn sentinel_stops_offering_a_crashed_primary_before_an_election() {
 
 #[test]
 fn differing_settings_are_logged_and_diagnosed() {
-    let [a, b] = servers([PRIMARY, "grace = '9m'"]);
+    let [a, b] = servers([PRIMARY, "grace = '9m'\nresp.mode = 'local'"]);
     for server in [&a, &b] {
         server.node.logs("the Redis port of b is in local mode");
         server.node.logs("a setting differs between nodes: `grace`");

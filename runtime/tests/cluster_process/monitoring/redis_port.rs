@@ -91,7 +91,7 @@ fn a_write_to_a_reserved_key_is_logged_once() {
 
 #[test]
 fn each_kind_of_refusal_is_logged_once_with_the_clients_name_and_all_are_counted() {
-    let (mut node, port) = spawn(&[]);
+    let (mut node, port) = spawn(&[("HEADCOUNT_RESP_MODE", "local")]);
     node.ready();
     let mut client = Client::connect(port);
     client.call("CLIENT SETNAME shop");

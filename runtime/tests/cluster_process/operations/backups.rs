@@ -280,7 +280,8 @@ fn a_flush_is_logged_disconnects_owners_and_can_be_undone() {
     let logged = || b.node.log_lines("FLUSHALL was sent by");
     crate::wait::blocking_until("both are logged", || logged().len() == 2);
     assert!(logged()[0].contains("name=tests"), "{:?}", logged());
-    a.node.logs("1 are Redis clients, which are disconnected");
+    a.node
+        .logs("1 Redis clients on this node, which are disconnected");
     assert_eq!(
         [owner.read_reply(), bystander.call("DBSIZE")],
         ["closed", ":0"]

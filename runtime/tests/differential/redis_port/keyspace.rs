@@ -13,7 +13,12 @@ const PROBES: &str = "a|a b|a b c|a b c d|a b c d e|2 a b|2 a b LEFT|a 2 b c|a 2
 #[test]
 fn every_command_has_its_keys_where_redis_has_them() {
     let redis = Redis::start();
-    let node = block_on(nodes::builder("one").resp("127.0.0.1:0").start());
+    let node = block_on(
+        nodes::builder("one")
+            .resp("127.0.0.1:0")
+            .resp_mode(headcount::config::RespMode::Local)
+            .start(),
+    );
     let node = node.unwrap();
     let [mut ours, mut theirs] = clients(&node, &redis, "2").map(RefCell::into_inner);
     let names = ours.send_command("COMMAND LIST").read_frame().unwrap();

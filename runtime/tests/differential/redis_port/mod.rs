@@ -28,7 +28,13 @@ use crate::sequence::{Step, sequences};
 fn two_nodes() -> [Node; 2] {
     let start = |name: &str, seed: Option<&Node>| {
         let builder = nodes::builder(name).seeds(seed.map(|seed| seed.me().addr.to_string()));
-        let node = block_on(builder.resp("127.0.0.1:0").start()).unwrap();
+        let node = block_on(
+            builder
+                .resp("127.0.0.1:0")
+                .resp_mode(headcount::config::RespMode::Local)
+                .start(),
+        )
+        .unwrap();
         block_on(node.ready()).unwrap();
         node
     };

@@ -172,6 +172,7 @@ fn cost(world: &mut World, command: &str, placeholder: &str, filling: &str) -> u
 fn no_argument_of_our_own_commands_costs_more_than_a_few_copies() {
     let simulation = Simulation::new(1).nodes(1).configure(|config| {
         config.resp.listen = Some("127.0.0.1:6379".to_owned());
+        config.resp.mode = headcount::config::RespMode::Local;
         config.limits.max_value_bytes = 64 << 10;
     });
     let excesses = simulation.run(|world| {

@@ -149,7 +149,7 @@ impl Signal {
 
 impl Server {
     /// Connects to the node's Redis protocol server, as a client on the same machine would. Returns
-    /// `None` if the node is leaving, or if its settings have neither `resp.listen` nor primary mode.
+    /// `None` if the node is leaving, or if it is in local mode and has no `resp.listen`.
     #[cfg(feature = "resp")]
     pub fn redis_connection(&self) -> Option<tokio::io::DuplexStream> {
         self.node.connect_simulated_resp()

@@ -263,6 +263,8 @@ impl ScriptParser<'_> {
         config.seeds = self.seeds.into_iter().map(node_address).collect();
         // Many console commands are those of the Redis port. A simulated one opens no socket.
         config.resp.listen = Some("127.0.0.1:6379".to_owned());
+        // The console always behaves as in that mode.
+        config.resp.mode = headcount::config::RespMode::Local;
         let simulation = Simulation::new(0).nodes(self.nodes.unwrap_or(DEFAULT_NODES));
         let mut simulation = simulation.configure(|it| *it = config).fail_on_panics();
         // Without a program, a process would outlive its leave, and block a deploy.

@@ -75,6 +75,7 @@ impl Case {
             .configure(|config| {
                 config.set_cluster_size(NODES.len());
                 config.resp.listen = Some("127.0.0.1:6379".to_owned());
+                config.resp.mode = headcount::config::RespMode::Local;
                 match self.outage {
                     Outage::BeyondGrace => config.grace = SHORT_GRACE,
                     Outage::BeyondLogs => config.limits.oplog_bytes = 64 * 1024,

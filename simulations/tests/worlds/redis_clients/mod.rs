@@ -79,8 +79,14 @@ fn leader(world: &World) -> Option<String> {
     leader.map(|it| it.to_string())
 }
 
+/// It is the default.
 fn primary_mode(config: &mut Config) {
-    config.resp.mode = RespMode::Primary;
+    config.resp.listen = Some("127.0.0.1:6379".to_owned());
+}
+
+fn local_mode(config: &mut Config) {
+    config.resp.listen = Some("127.0.0.1:6379".to_owned());
+    config.resp.mode = RespMode::Local;
 }
 
 fn rolling_restart(world: &mut World) {
@@ -232,7 +238,6 @@ fn a_sick_leader_is_replaced_and_one_order_is_kept() {
 
 #[test]
 fn the_checker_finds_the_anomalies_of_local_mode() {
-    let local_mode = |config: &mut Config| config.resp.listen = Some("127.0.0.1:6379".to_owned());
     let anomaly = run(0, 3, local_mode, |world| world.run_for(secs(2))).unwrap_err();
     assert!(anomaly.contains("no order explains"), "{anomaly}");
 }

@@ -16,6 +16,7 @@ fn with_nodes(count: usize, change: fn(&mut Config), scenario: fn(&mut World)) {
     for seed in seeds(0..1) {
         let simulation = Simulation::new(seed).nodes(count).configure(|config| {
             config.resp.listen = Some("127.0.0.1:6379".to_owned());
+            config.resp.mode = headcount::config::RespMode::Local;
             change(config);
         });
         simulation.run(|world| {

@@ -6,7 +6,7 @@ use headcount::Config;
 use headcount_simulations::{Simulation, World};
 
 use super::connection::{Connection, call};
-use super::{NODES, primary_mode};
+use super::{NODES, local_mode, primary_mode};
 use crate::inspect::secs;
 
 const CUT_OFF: &str = NODES[0];
@@ -31,10 +31,6 @@ const ATOMIC: [&str; 17] = [
     "XADD stream * f v",
     "AWARD wins ann match 1",
 ];
-
-fn local_mode(config: &mut Config) {
-    config.resp.listen = Some("127.0.0.1:6379".to_owned());
-}
 
 fn run(mode: fn(&mut Config), test: impl FnOnce(&mut World) + Send) {
     Simulation::of(NODES).configure(mode).run(|world| {
@@ -95,5 +91,17 @@ fn in_local_mode_merged_commands_and_topics_continue() {
         world.heal();
         world.settle();
         assert_eq!(call(world, NODES[1], "SCARD set").unwrap(), ["3"]);
+    });
+}
+
+#[test]
+fn a_simulated_client_needs_no_setting_to_use_the_primary() {
+    Simulation::of(NODES).run(|world| {
+        world.start_all();
+        call(world, NODES[1], "RPUSH jobs a").unwrap();
+        assert_eq!(
+            call(world, NODES[2], "LMOVE jobs taken LEFT RIGHT").unwrap(),
+            ["a"]
+        );
     });
 }

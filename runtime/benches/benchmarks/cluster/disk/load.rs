@@ -67,7 +67,7 @@ fn start_node(directory: &Path) -> Option<(Competitor, SocketAddr)> {
             "--resp-listen",
             &addr.to_string(),
         ])
-        .arg("--data-dir")
+        .args(["--resp-mode", "local", "--data-dir"])
         .arg(directory)
         .stdin(Stdio::null())
         .stdout(Stdio::null())

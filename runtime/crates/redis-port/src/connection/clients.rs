@@ -48,6 +48,8 @@ pub(crate) struct Client {
     pub(crate) is_blocked: AtomicBool,
     /// Whether it has subscribed to `+switch-master`.
     pub(crate) follows_failovers: AtomicBool,
+    /// Whether it has sent a command that the primary executes.
+    pub(crate) uses_primary: AtomicBool,
     /// The number of its selected database.
     pub(crate) database: AtomicU8,
     pub(crate) info: Mutex<ClientInfo>,
@@ -175,6 +177,7 @@ impl Client {
             connected_at: Instant::now(),
             is_blocked,
             follows_failovers: AtomicBool::new(false),
+            uses_primary: AtomicBool::new(false),
             database: AtomicU8::new(0),
             info,
             subscribed: Mutex::default(),

@@ -1,8 +1,8 @@
 //! `FLUSHDB` and `FLUSHALL`.
 //!
-//! Before anything is deleted, each node keeps a copy of its data file, and notes which of its owners
-//! have ephemeral entries. Afterwards it disconnects those that are Redis clients, which then write
-//! their entries again.
+//! Before anything is deleted, each node keeps a copy of its data file, and notes which of its Redis
+//! clients have ephemeral entries. Afterwards it disconnects those, which then write their entries
+//! again. An embedding program would not notice the deletion, so its ephemeral entries stay.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -114,7 +114,7 @@ fn delete_slice(store: &mut Writer<'_>, database: Database, cursor: u32) -> Resp
         .map(|(key, _)| Bytes::copy_from_slice(key))
         .collect();
     for key in keys {
-        store.del(&[&key])?;
+        store.flush_key(&key)?;
     }
     Ok(next)
 }
@@ -150,8 +150,8 @@ fn notify_owners(server: &ServerState, owners: &BTreeSet<Owner>) {
     for client in &clients {
         client.close(DisconnectReason::Reconnect);
     }
-    if !owners.is_empty() {
-        warn!(node = %server.node.me().node, "a flush has deleted the ephemeral entries of {} owners on this node. Of \
-            those, {} are Redis clients, which are disconnected so that they write them again", owners.len(), clients.len());
+    if !clients.is_empty() {
+        warn!(node = %server.node.me().node, "a flush has deleted the ephemeral entries of {} Redis clients on this node, \
+            which are disconnected so that they write them again", clients.len());
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Closing the connection is the only signal that all clients understand. New connections are still
 //! accepted, so that they get an error with the reason, and so that an operator can use `INFO`.
+//!
+//! Ephemeral entries, presence queries and pub/sub need no leader, so their connections stay open.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::ServerState;
 use crate::channels::failover_events;
-use crate::connection::clients::DisconnectReason;
+use crate::connection::clients::{Client, DisconnectReason};
 use crate::connection::session::Session;
 use crate::protocol::error::ErrorReply;
 use crate::store::Condition;
@@ -50,7 +52,11 @@ pub(crate) async fn monitor(server: &ServerState) {
 
 fn disconnect_all(server: &ServerState, condition: Condition) {
     let mut clients = server.clients.all();
-    clients.retain(|it| !it.follows_failovers.load(Ordering::Relaxed));
+    if needs_only_a_leader(condition) {
+        clients.retain(|it| it.uses_primary.load(Ordering::Relaxed) && !it.has_local_state());
+    } else {
+        clients.retain(|it| !it.follows_failovers.load(Ordering::Relaxed));
+    }
     for client in &clients {
         client.close(DisconnectReason::Reconnect);
     }
@@ -60,12 +66,21 @@ fn disconnect_all(server: &ServerState, condition: Condition) {
     }
 }
 
+fn needs_only_a_leader(condition: Condition) -> bool {
+    !matches!(condition, Condition::Joining | Condition::Leaving)
+}
+
+impl Client {
+    /// Whether closing the connection would end ephemeral entries or subscriptions.
+    fn has_local_state(&self) -> bool {
+        self.owner.lock().is_some() || self.info.lock().subscriptions != [0; 3]
+    }
+}
+
 impl ServerState {
     /// Why this node has lost its cluster, as of the last poll. It never takes the state lock.
     pub(crate) fn outage(&self) -> Option<Condition> {
-        self.outage
-            .lock()
-            .filter(|it| !matches!(it, Condition::Joining | Condition::Leaving))
+        self.outage.lock().filter(|it| needs_only_a_leader(*it))
     }
 }
 
@@ -73,6 +88,7 @@ impl Session {
     /// Ends the connection after the current replies, if the node cannot serve.
     pub(crate) fn redirect_during_outage(&self) {
         if self.server.outage().is_some()
+            && !self.client.has_local_state()
             && self.client.connected_at.elapsed() >= MIN_CONNECTION_AGE
         {
             self.client.close(DisconnectReason::Reconnect);

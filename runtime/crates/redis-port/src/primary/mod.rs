@@ -133,6 +133,7 @@ impl Session {
         if self.routing.forwarded_by.is_some() {
             return self.execute_forwarded(first, parser);
         }
+        self.client.uses_primary.store(true, Ordering::Relaxed);
         let primary = (self.server.store).read(|store| {
             store
                 .state()

@@ -31,8 +31,8 @@ pub(super) async fn start_in_primary_mode(
     config.name = Some(name.to_owned());
     "127.0.0.1:0".clone_into(&mut config.listen);
     config.seeds = Vec::from_iter(seed.map(|it| it.node.me().addr.to_string()));
-    config.resp.mode = RespMode::Primary;
-    let node = NodeBuilder::from(config.clone()).start().await.unwrap();
+    let builder = NodeBuilder::from(config.clone()).resp_mode(RespMode::Primary);
+    let node = builder.start().await.unwrap();
     node.ready().await.unwrap();
     server_state(&node, &config)
 }

@@ -1,4 +1,4 @@
-//! Tests with clients on both sides of a partition. Only a node started with `start_on` can be
+//! Tests with clients in local mode on both sides of a partition. Only a node started with `start_on` can be
 //! partitioned.
 
 use std::sync::Arc;
@@ -41,6 +41,7 @@ impl TestNode {
             .iter()
             .map(|seed| seed.node.me().addr.to_string())
             .collect();
+        config.resp.mode = headcount::config::RespMode::Local;
         config.limits.home_wait = home_wait;
         let world = World {
             network: Arc::new(CutNetwork(switch.clone())),

@@ -108,6 +108,7 @@ impl Case {
                     config.set_cluster_size(self.nodes);
                 }
                 config.resp.listen = Some("127.0.0.1:6379".to_owned());
+                config.resp.mode = headcount::config::RespMode::Local;
             });
         if self.fault == Fault::Saturated {
             simulation.bandwidth(&name(self.sick), SATURATED_BYTES_PER_SECOND)

@@ -186,11 +186,6 @@ fn write_entries(
     entries: Entries<'_>,
     on_conflict: OnConflict,
 ) -> RespResult<usize> {
-    // The other nodes would hide the entries.
-    if let Some(condition) = session.server.outage() {
-        session.redirect_during_outage();
-        return Err(condition.into());
-    }
     if let Entries::Members(values) | Entries::Fields(values) = entries {
         session
             .server
