@@ -177,7 +177,7 @@ fn a_node_does_not_found_the_cluster_whose_identity_it_took_from_a_refusal() {
         network.start(5, new);
         network.run(MINUTE);
         network.cut_off_once_identified = Some(5);
-        network.start(2, config(2, &old_seeds));
+        network.start(2, with_file(config(2, &old_seeds), id, &old_seeds));
         network.run(MINUTE);
         assert_eq!((network.id(5), network.members(5)), (Some(id), vec![]));
         let obstacle = &network.obstacles[&5];
