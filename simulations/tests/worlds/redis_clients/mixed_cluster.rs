@@ -21,7 +21,8 @@ fn run(test: impl FnOnce(&mut World) + Send) {
             world.start(name);
         }
         world.run_for(secs(2));
-        assert!(world.node(GAMES[0]).connect_simulated_resp().is_none());
+        let game = world.presence(GAMES[0]);
+        assert!(game.shared().read(|state, _| state.primary().is_none()));
         for name in PORTS {
             let seeds = vec![world.address(GAMES[0]).to_string()];
             world.configure(name, primary_mode);
