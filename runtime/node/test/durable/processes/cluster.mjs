@@ -185,12 +185,16 @@ export class Cluster {
 
   /** Returns the running rooms by id, each with its `server`. Fails if a room runs twice. */
   async rooms() {
-    const lists = await Promise.all(
-      this.servers.map(async (server) => (await server.ask("rooms")).map(([id, room]) => [id, { ...room, server }])),
-    );
-    const rooms = new Map(lists.flat());
-    assert.equal(rooms.size, lists.flat().length, "no room runs twice");
-    return rooms;
+    const runsOf = async (server) =>
+      (await server.ask("rooms")).map(([id, room, period]) => ({ id, room: { ...room, server }, ...period }));
+    const runs = (await Promise.all(this.servers.map(runsOf))).flat().sort((a, b) => a.since - b.since);
+    // The servers answer at different times, so two list a room that has moved in between.
+    const latest = new Map();
+    for (const run of runs) {
+      assert.ok(!(latest.get(run.id)?.until > run.since), `the room ${run.id} runs twice`);
+      latest.set(run.id, run);
+    }
+    return new Map([...latest].map(([id, { room }]) => [id, room]));
   }
 
   async room(roomId) {

@@ -82,9 +82,11 @@ async function start({ roundType, newFields, settings, publicAddress, gracefully
   await server.listen(0, "127.0.0.1");
 
   const node = await presence.node;
-  const running = new Set();
+  /** The time at which each room has started, on a clock that all processes of a machine share. */
+  const running = new Map();
+  const now = () => Number(process.hrtime.bigint() / 1000n);
   for (const handler of ["game", "patient", "forgetful"].map(matchMaker.getHandler))
-    handler.on("create", (room) => running.add(room)).on("dispose", (room) => running.delete(room));
+    handler.on("create", (room) => running.set(room, now())).on("dispose", (room) => running.delete(room));
 
   const describe = ({ state, options, dice, locked, clients }) => ({
     state,
@@ -107,8 +109,8 @@ async function start({ roundType, newFields, settings, publicAddress, gracefully
     reserve: (roomId, options) => matchMaker.joinById(roomId, options),
     rooms: () =>
       [...running]
-        .filter((room) => matchMaker.getLocalRoomById(room.roomId) === room)
-        .map((room) => [room.roomId, describe(room)]),
+        .filter(([room]) => matchMaker.getLocalRoomById(room.roomId) === room)
+        .map(([room, since]) => [room.roomId, describe(room), { since, until: now() }]),
     listings: () => matchMaker.query({}),
     users: () => matchMaker.stats.local.ccu,
     pointsSince: (time) => pointTimes.filter((at) => at >= time).length,
