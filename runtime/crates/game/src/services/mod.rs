@@ -31,7 +31,6 @@ use tokio_util::task::TaskTracker;
 use self::counters::KindCounters;
 use self::side::SideHistory;
 pub use self::threads::Threads;
-use crate::actors::calls::order::Routes;
 use crate::copies::CopyStore;
 use headcount_rpc::{Dispatcher, IncomingRequest, ReceiverEvent, Serving};
 
@@ -49,7 +48,6 @@ pub struct NodeServices {
     pub(crate) hosts: TaskTracker,
     /// Tracks the tasks that hold one-way messages for moving actors.
     pub(crate) forwarders: TaskTracker,
-    pub(crate) routes: Routes,
     /// Cancelled when a leave can wait no longer for those tasks.
     pub(crate) forwarding_ended: CancellationToken,
     /// The longest time that a host on this node gives its handlers when it stops.
@@ -95,7 +93,6 @@ impl NodeServices {
             threads,
             hosts: TaskTracker::new(),
             forwarders: TaskTracker::new(),
-            routes: Routes::default(),
             forwarding_ended: CancellationToken::new(),
             handover_timeout: Mutex::default(),
             kind_counters: Mutex::default(),

@@ -222,7 +222,7 @@ impl HeldMessages {
 
     fn end_queue(&self, kind: &ActorKind, id: &str, end: &QueueEnd) {
         // The mailbox may reject this node's own messages, which changes their route.
-        let _routes = kind.services.routes.lock();
+        let _routes = kind.routes().lock();
         let queues = self.queues.lock();
         let requests = {
             let mut held = queues.borrow_mut();

@@ -55,11 +55,17 @@ enum Route {
 /// Serves the flushes of other nodes. A node may hold messages after it has stopped hosting their kind.
 pub fn start(services: &Arc<NodeServices>) {
     let node = &services.threads.node;
-    let services = Arc::clone(services);
+    let (routes, services) = (routes_of(services), Arc::clone(services));
     node.spawn(async move || {
+        // The routes must outlast the handles through which messages were sent.
+        let _routes = routes;
         let _serving = services.serve(FLUSH_ACTOR_REQUEST, handle_flush).await;
         std::future::pending::<()>().await;
     });
+}
+
+pub(in crate::actors) fn routes_of(services: &NodeServices) -> Arc<Routes> {
+    services.shared_instance("", Routes::default)
 }
 
 fn handle_flush(services: &NodeServices, request: IncomingRequest) {
@@ -89,7 +95,7 @@ pub(crate) fn send(kind: &Arc<ActorKind>, id: &str, request: Bytes) -> Result<()
         &kind.services.me
     };
 
-    let routes = kind.services.routes.lock();
+    let routes = kind.routes().lock();
     let key = kind.key(CLAIM_PREFIX, id);
     if !routes.borrow_mut().is_open_to(kind, id, &key, node) {
         let is_parked = routes.borrow_mut().park(&key, request);
@@ -108,7 +114,7 @@ pub(crate) fn send(kind: &Arc<ActorKind>, id: &str, request: Bytes) -> Result<()
 }
 
 fn hold_here(kind: &Arc<ActorKind>, id: &str, request: Bytes) {
-    let routes = kind.services.routes.lock();
+    let routes = kind.routes().lock();
     let (key, me) = (kind.key(CLAIM_PREFIX, id), &kind.services.me);
     let mut table = routes.borrow_mut();
     if table.is_open_to(kind, id, &key, me) {
@@ -126,7 +132,7 @@ pub(in crate::actors) fn handle_rejected(
     rejection: &Rejection,
     encode: impl FnOnce() -> Result<Bytes, String>,
 ) {
-    let routes = kind.services.routes.lock();
+    let routes = kind.routes().lock();
     let key = kind.key(CLAIM_PREFIX, id);
     // A flush that has begun waits for this message.
     if !matches!(
@@ -140,7 +146,7 @@ pub(in crate::actors) fn handle_rejected(
 
 /// Whether a request to this host would follow all of this node's messages. If not, it will soon.
 pub(super) fn may_call(kind: &Arc<ActorKind>, id: &str, host: &NodeId) -> bool {
-    let routes = kind.services.routes.lock();
+    let routes = kind.routes().lock();
     let mut table = routes.borrow_mut();
     table.by_key.is_empty() || table.is_open_to(kind, id, &kind.key(CLAIM_PREFIX, id), host)
 }
@@ -227,7 +233,7 @@ fn spawn_flush(kind: &Arc<ActorKind>, id: String, node: NodeId) {
             }
         };
         services.forwarding_ended.run_until_cancelled(flush).await;
-        let routes = services.routes.lock();
+        let routes = kind.routes().lock();
         let parked = routes.borrow_mut().close(&kind.key(CLAIM_PREFIX, &id));
         for request in parked {
             // This fails only if the actor has ended, or the node has stopped.

@@ -18,6 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::actors::backups::sender::Outbox;
+use crate::actors::calls::order::{Routes, routes_of};
 use crate::actors::calls::wire::{CallStatus, EventHeader, with_header};
 use crate::actors::error::check_name_bytes;
 use crate::actors::{ActorError, json};
@@ -43,6 +44,7 @@ pub(crate) struct ActorKind {
     /// Used only while this value belongs to a host.
     pub(in crate::actors) outbox: Outbox,
     counters: OnceLock<Arc<KindCounters>>,
+    routes: OnceLock<Arc<Routes>>,
     warn_once: Once,
 }
 
@@ -89,6 +91,7 @@ impl ActorKind {
             name,
             outbox: Outbox::default(),
             counters: OnceLock::new(),
+            routes: OnceLock::new(),
             warn_once: Once::new(),
         })
     }
@@ -112,6 +115,11 @@ impl ActorKind {
             let mut all = self.services.kind_counters.lock();
             Arc::clone(all.entry(self.name.clone()).or_default())
         })
+    }
+
+    /// The node's routes, which all kinds share.
+    pub(in crate::actors) fn routes(&self) -> &Routes {
+        self.routes.get_or_init(|| routes_of(&self.services))
     }
 
     /// The name of one of this kind's keys or topics, below a prefix of `reserved_keys`.
