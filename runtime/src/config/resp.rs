@@ -20,8 +20,7 @@ use super::{Config, ConfigError};
 pub struct RespConfig {
     /// Where the commands of Redis clients are executed. Default [`RespMode::Primary`].
     pub mode: RespMode,
-    /// Whether a setting or the builder has chosen the mode.
-    pub(crate) is_mode_chosen: bool,
+    mode_source: ModeSource,
     /// The `ip:port` or port range to listen on. Without a password, it must be a loopback address.
     pub listen: Option<String>,
     /// The path of a Unix socket to listen on.
@@ -74,6 +73,20 @@ pub enum RespMode {
     Primary,
 }
 
+/// Whether a setting or the builder has chosen the mode.
+#[derive(Clone, Copy)]
+enum ModeSource {
+    Default,
+    Chosen,
+}
+
+/// It is no setting, so a configuration from a file equals one whose fields were assigned.
+impl PartialEq for ModeSource {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
 impl RespMode {
     pub(super) fn parse(text: &str) -> Option<Self> {
         match text {
@@ -88,7 +101,7 @@ impl Default for RespConfig {
     fn default() -> Self {
         Self {
             mode: RespMode::default(),
-            is_mode_chosen: false,
+            mode_source: ModeSource::Default,
             listen: None,
             unix_socket: None,
             password: None,
@@ -139,14 +152,18 @@ impl RespConfig {
         self.listen.is_some() || self.unix_socket.is_some()
     }
 
+    pub(crate) fn mark_mode_as_chosen(&mut self) {
+        self.mode_source = ModeSource::Chosen;
+    }
+
     /// Whether primary mode was asked for, instead of being the default.
     pub(crate) fn has_chosen_primary(&self) -> bool {
-        self.is_mode_chosen && self.mode == RespMode::Primary
+        matches!(self.mode_source, ModeSource::Chosen) && self.mode == RespMode::Primary
     }
 
     /// Whether this node is preferred as the leader, which executes the commands of Redis clients.
     pub(crate) fn is_primary_candidate(&self) -> bool {
-        self.mode == RespMode::Primary && (self.is_enabled() || self.is_mode_chosen)
+        self.has_chosen_primary() || self.mode == RespMode::Primary && self.is_enabled()
     }
 
     /// All users and their passwords, without the trailing line break that a secret read from a

@@ -514,7 +514,7 @@ impl Setting {
             Field::RespMode(field) => {
                 let mode = parse_text(value).and_then(|text| RespMode::parse(&text));
                 *field(config) = mode.ok_or_else(|| invalid("\"local\" or \"primary\""))?;
-                config.resp.is_mode_chosen = true;
+                config.resp.mark_mode_as_chosen();
             }
             Field::Backend(field) => {
                 let given = parse_text(value).ok_or_else(|| invalid(BACKENDS))?;

@@ -109,7 +109,7 @@ impl NodeBuilder {
     /// [`RespMode::Primary`], in which all nodes act as one Redis.
     pub fn resp_mode(mut self, mode: RespMode) -> Self {
         self.config.resp.mode = mode;
-        self.config.resp.is_mode_chosen = true;
+        self.config.resp.mark_mode_as_chosen();
         self
     }
 

@@ -142,7 +142,7 @@ mod redis_port {
     #[test]
     fn a_file_and_variables_mean_what_they_meant() {
         let mut meant = Config::default();
-        assert_eq!(meant.resp.mode, RespMode::Local);
+        assert_eq!(meant.resp.mode, RespMode::Primary);
         meant.client_grace = Duration::from_secs(7);
         meant.resp.mode = RespMode::Primary;
         meant.resp.script_timeout = Duration::from_millis(250);

@@ -68,7 +68,7 @@ fn failures_that_are_minutes_apart_do_not_stop_an_actor() {
             // This count is not saved, because a snapshot has just been taken.
             let tally = tallies(&world.node(host)).get("a");
             world.on(host, async move |_| {
-                tally.tell(TallyCommand::Add(TICK_POISON)).unwrap()
+                tally.tell(TallyCommand::Add(TICK_POISON)).unwrap();
             });
             world.run_for(secs(72));
         }
