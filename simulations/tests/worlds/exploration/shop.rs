@@ -72,12 +72,13 @@ impl Hosted for Account {
 impl Handler<Deposit> for Account {
     type Result = ResponseFuture<Result<u64, String>>;
 
-    fn handle(&mut self, Deposit(number): Deposit, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, Deposit(number): Deposit, ctx: &mut Context<Self>) -> Self::Result {
         self.1
             .extend(number.filter(|it| !self.1.contains(it) || has(Bug::RetryDepositsTwice)));
         let gold = self.1.len() as u64;
         if has(Bug::ReplyBeforeSave) {
-            self.0.save();
+            // A reply would wait for a save of the handler itself.
+            ctx.run_later(Duration::from_millis(10), |account, _| account.0.save());
             return Box::pin(async move { Ok(gold) });
         }
         let saved = self.0.save_and_wait();
