@@ -3,7 +3,7 @@
 //! The buyer puts the price aside and saves that, before it sends its request. The seller
 //! decides once for each trade, and saves that before it replies. Until the buyer has the reply, its
 //! alarm asks again. An exploration runs this under random faults, and then counts gold and swords.
-//! With `--with-a-bug`, the actors do not wait for their saves. That run is expected to fail.
+//! With `--with-a-bug`, the actors continue without a save. That run is expected to fail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -190,7 +190,6 @@ impl Player {
 
     fn save_and_wait(&self) -> impl Future<Output = Result<(), ActorError>> + use<> {
         let has_bug = self.here.data::<bool>() == Some(&true);
-        self.here.save();
         let saved = (!has_bug).then(|| self.here.save_and_wait());
         async move {
             match saved {
