@@ -36,7 +36,11 @@ fn only_a_dead_hosts_actors_move_and_they_resume_from_their_snapshots() {
             on(world, other, async |tallies| {
                 tallies.get("a").tell(TallyCommand::Stop).unwrap();
             });
-            assert!(wait_for_task(world, follower).ends_with(&["gap".into(), "8".into()]));
+            let updates = wait_for_task(world, follower);
+            assert!(
+                updates.ends_with(&["gap".into(), "8".into()]),
+                "{updates:?}"
+            );
             assert_eq!(log_count("started"), 13 + colocated + 1);
         });
     }
