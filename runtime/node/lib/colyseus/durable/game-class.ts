@@ -20,6 +20,8 @@ export interface GameClass {
   handledProperties: Set<string>;
   /** The properties of any object that `onRestoreRoom` itself uses. */
   restoredProperties: Set<string>;
+  /** The identifiers and other words in its code. */
+  words: Set<string>;
   /** The own properties of Colyseus' `Room`. */
   builtInFields: Set<string>;
 }
@@ -42,6 +44,7 @@ export function describeClass(roomClass: object): GameClass {
     handledMembers: new Set([...saving, ...membersIn(restoring)]),
     handledProperties: new Set(propertiesIn([...saving].map(sourceOf).join("\n") + restoring)),
     restoredProperties: new Set(propertiesIn(restoring)),
+    words: new Set(captures(source, /([\w$]+)/g)),
     // A plugin's own fields are lost like those of the game.
     builtInFields: new Set(
       [

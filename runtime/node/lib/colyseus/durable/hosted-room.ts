@@ -12,6 +12,7 @@ import { LossDetector, type LossOptions } from "./losses.js";
 import { suspendTimers } from "./room-timers.js";
 import { scheduleSaves } from "./save-timers.js";
 import { Capture, ID_GAP, type Snapshot, applySnapshot } from "./snapshot/index.js";
+import type { UnknownFields } from "./snapshot/unknown/index.js";
 import { type Supervised, Supervisor, outsideRooms } from "./supervisor.js";
 import { encodeValue } from "./snapshot/values.js";
 import { clearTimeout, nextTurn, performance, queueMicrotask, setImmediate, setTimeout, sleep } from "../../timers.js";
@@ -73,6 +74,8 @@ export class HostedRoom implements RoomListener, Supervised {
   #claim: RoomClaim | undefined;
   /** The snapshot, while the room is being restored from it. */
   #snapshot: Snapshot | undefined;
+  /** What the restored snapshot has that this version of the game lacks. */
+  #unknown: UnknownFields | undefined;
   /** `ended`: the game is over, and Colyseus is disposing of the room. `unloaded`: it may continue elsewhere. */
   #phase: "starting" | "running" | "moving" | "ended" | "unloaded" = "starting";
   #options = "null";
@@ -176,13 +179,8 @@ export class HostedRoom implements RoomListener, Supervised {
     const { room } = this;
     this.checkLoaded();
     room.roomId = (this.#claim as RoomClaim).roomId;
-    const dropped = await this.#supervisor.run(() => applySnapshot(snapshot, room, this.#adapter));
-    if (dropped.length > 0 && this.#settings.snapshotVersion === 0) {
-      warnRarely(
-        `dropped ${room.roomName}`,
-        `the room ${room.roomId} has lost the fields ${dropped.join(", ")}, which its state in this process lacks; if a newer version of the game has added them, raise the option \`snapshotVersion\` of durable with each change of the state`,
-      );
-    }
+    this.#unknown = await this.#supervisor.run(() => applySnapshot(snapshot, room, this.#adapter, this.#settings));
+    this.#losses.unknown = this.#unknown;
     if (this.#adapter.sessions.outdatedClients === 0) return;
     warnRarely(
       `schema ${room.roomName}`,
@@ -363,11 +361,13 @@ export class HostedRoom implements RoomListener, Supervised {
   }
 
   #capture(isFinal: boolean): Capture {
-    return new Capture(this.room, this.#adapter, this.#settings.fields, isFinal);
+    return new Capture(this.room, this.#adapter, this.#settings.fields, this.#unknown, isFinal);
   }
 
   #encode(capture: Capture, state: string, isFinal: boolean): string {
-    return capture.encode(state, { options: this.#options, createdWith: this.#losses.createdWith }, isFinal);
+    const { createdWith } = this.#losses;
+    const { snapshotVersion } = this.#settings;
+    return capture.encode(state, { options: this.#options, createdWith, snapshotVersion }, isFinal);
   }
 
   // ---- Stopping

@@ -75,9 +75,10 @@ export interface DurableOptions {
    */
   leaveOnDrop?: boolean;
   /**
-   * The version of the room's state. Raise it with each new field, so that no room returns to an older process, which
-   * would drop it. Default 0.
+   * The version of the room's state, `fields` and cache. Raise it to remove or rename a field, or to change its meaning.
+   * Default 0.
    *
+   * A process keeps the fields that it does not know in its snapshots, unless its version is higher than the snapshot's.
    * A room never runs in a process with a lower version than its snapshot's, so after a rollback it stays locked until
    * the new version runs again.
    */

@@ -5,6 +5,7 @@
 import { warn } from "../warnings.js";
 import { type CallSite, findCallSite } from "./call-site.js";
 import { isPlainData, isUnsynchronizedObject } from "./snapshot/fields.js";
+import type { UnknownFields } from "./snapshot/unknown/index.js";
 import { NOTHING, fingerprint } from "./fingerprint.js";
 import type { GameClass } from "./game-class.js";
 import type { Callback, Room } from "./internals/core.js";
@@ -82,6 +83,8 @@ let timer: NodeJS.Timeout | undefined;
 export class LossDetector {
   /** By name, the fingerprints that the unsaved fields had after `onCreate`. */
   createdWith: Record<string, number> = {};
+  /** The properties in this are saved although `fields` does not list them. */
+  unknown: UnknownFields | undefined;
   readonly #room: Room;
   readonly #adapter: RoomAdapter;
   readonly #options: LossOptions;
@@ -181,6 +184,7 @@ export class LossDetector {
         const isUnsaved =
           isUnsynchronizedObject(ref, name) &&
           !fields.includes(name) &&
+          !this.unknown?.unlistedOf(ref)?.has(name) &&
           !ignore.includes(name) &&
           !gameClass.handledProperties.has(name);
         if (isUnsaved && fingerprint(ref[name], this.#room, state) !== NOTHING)

@@ -290,7 +290,17 @@ describe("durable rooms", { concurrency: 3 }, () => {
 
   test("0.17: the tests in one process", { skip: !isLong && "needs HEADCOUNT_LONG=1" }, async () => {
     const names = isLong
-      ? ["schema", "comparison", "placeholders", "matchmade", "seats", "hooks", "losses", "supervision"]
+      ? [
+          "schema",
+          "unknown-fields",
+          "comparison",
+          "placeholders",
+          "matchmade",
+          "seats",
+          "hooks",
+          "losses",
+          "supervision",
+        ]
       : ["schema", "comparison"];
     // Without this variable, the file would report to this test's runner.
     const env = { ...process.env, NODE_TEST_CONTEXT: undefined };
@@ -358,13 +368,18 @@ describe("durable rooms", { concurrency: 3 }, () => {
 
   scenario(
     current,
-    "without a snapshotVersion, a process warns of the fields that it drops",
+    "without a snapshotVersion, an old process keeps the fields that it does not know",
     { long: true },
     async (cluster) => {
-      const [old, canary] = [await cluster.start(), await cluster.start({ newFields: { skin: "string" } })];
-      await createWithSkin(cluster, canary);
+      const next = { newFields: { skin: "string" } };
+      cluster.prepare(3);
+      const [old, canary] = [await cluster.start(), await cluster.start(next)];
+      const roomId = await createWithSkin(cluster, canary);
       await cluster.stop(canary);
-      await until(() => hasNote(old, /has lost the fields skin.*snapshotVersion/));
+      assert.equal((await cluster.room(roomId)).server, old);
+      await cluster.start(next);
+      await cluster.stop(old);
+      assert.equal((await cluster.room(roomId)).state.skin, "gold");
     },
   );
 

@@ -267,6 +267,11 @@ export class TrackedState {
     return this.#encoder.root.nextUniqueId;
   }
 
+  /** Returns an id that no object of the state will get. */
+  reserveId(): number {
+    return this.#encoder.root.nextUniqueId++;
+  }
+
   /** All schema classes that the state can contain, with their type ids. */
   get classes(): Map<SchemaClass, number> {
     return this.#encoder.context.schemas;
@@ -409,7 +414,7 @@ export class TrackedState {
     if (!hasIndexCounter(field)) return [clearing];
     // An unknown id gives the field a new collection. Its own id then keeps that, and the client's callbacks.
     const assign = (id: number): number[] => [OPERATION.DELETE_AND_ADD | field.index, ...encodeNumber(id)];
-    return [clearing, [owner, [...assign(this.#encoder.root.nextUniqueId++), ...assign(idOf(collection))]]];
+    return [clearing, [owner, [...assign(this.reserveId()), ...assign(idOf(collection))]]];
   }
 
   /** Whether any of the state's classes has a collection that needs dense indexes. */

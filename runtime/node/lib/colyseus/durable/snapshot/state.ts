@@ -16,27 +16,20 @@ import {
   needsDenseIndexes,
   nextIndex,
 } from "../internals/schema.js";
+import {
+  type ClassName,
+  ObjectIndex,
+  type Relation,
+  type SavedClass,
+  type SavedObject,
+  type SavedRef,
+  type SavedState,
+  type SavedTree,
+  describeField,
+  typeOf,
+} from "./saved-state.js";
+import { type CarriedFields, type Source, type UnknownState, type Writer, saveCarriedFields } from "./unknown/state.js";
 import { type Json, decodeValue, encodeValue } from "./values.js";
-
-interface SavedClass {
-  /** Set if the instances are of a subclass of the declared class. */
-  subclass?: { name: string; typeId: number | undefined };
-  /** Release 0.1.3 did not save `primitive`. */
-  fields: [name: string, type: string, primitive?: string][];
-}
-
-/**
- * A schema instance is `[id, index of its class, ...field values, properties that are not fields?]`. An array is
- * `[id, ...elements]`, a map `[id, next index, key, value, ...]`, and any other collection
- * `[id, next index, index, element, ...]`. An object that has occurred before is only its id.
- */
-type SavedRef = number | [number, ...Json[]];
-
-export interface SavedState {
-  classes: SavedClass[];
-  root: SavedRef;
-  nextId: number;
-}
 
 interface Collection extends Iterable<unknown> {
   forEach(callback: (element: unknown, key: string) => void): void;
@@ -57,36 +50,68 @@ const COLLECTION_CLASSES = {
   stream: "StreamSchema",
 } as const;
 
-const typeOf = ({ kind, child }: Field): string =>
-  kind === "value" || kind === "ref" ? kind : `${kind} of ${child ? "ref" : "value"}`;
+export function saveState(state: TrackedState, unknown?: UnknownState): SavedState {
+  const writer = createWriter(state, unknown, new Set());
+  const root = writer.saveInstance(state.root, "declared");
+  return { root, classes: writer.finish(), nextId: state.nextId };
+}
 
-export function saveState(state: TrackedState): SavedState {
+/** Saves only the unknown fields of an instance outside the state, if it has any. Objects in the state are only ids there. */
+export function saveUnknownFields(instance: Ref, state: TrackedState, unknown: UnknownState): SavedTree | undefined {
+  const carried = unknown.fieldsOf(instance);
+  if (!carried) return undefined;
+  const id = unknown.idOf(instance, state);
+  const writer = createWriter(state, unknown, new Set([id]), (ref) => state.contains(ref));
+  const index = writer.classIndex(carried, "declared", () => ({ fields: carried.fields }));
+  return { root: [id, index, ...saveCarriedFields(carried, writer)], classes: writer.finish() };
+}
+
+function createWriter(
+  state: TrackedState,
+  unknown: UnknownState | undefined,
+  seen: Set<number>,
+  isSavedElsewhere?: (ref: Ref) => boolean,
+): Writer & { finish(): SavedClass[] } {
   const classes: SavedClass[] = [];
-  const indexes = { declared: new Map<object, number>(), subclass: new Map<object, number>() };
-  const seen = new Set<number>();
+  const indexes: Record<Relation, Map<object, number>> = {
+    declared: new Map(),
+    subclass: new Map(),
+    unknown: new Map(),
+  };
+  /** The actual class of each saved class that has no `subclass`. */
+  const declaredClasses = new Map<SavedClass, SchemaClass>();
+  const sharedAsSubclass = new Set<SchemaClass>();
+  const nameOf = (actual: SchemaClass): ClassName => ({ name: actual.name, typeId: state.classes.get(actual) });
+  const isFirst = (id: number): boolean => seen.size < seen.add(id).size;
 
-  function classIndex(actual: SchemaClass, isSubclass: boolean): number {
-    const known = isSubclass ? indexes.subclass : indexes.declared;
-    let index = known.get(actual);
-    if (index === undefined) {
-      const subclass = isSubclass && { subclass: { name: actual.name, typeId: state.classes.get(actual) } };
-      known.set(actual, (index = classes.length));
-      classes.push({
-        ...subclass,
-        fields: fieldsOf(actual).map((field) =>
-          field.primitive ? [field.name, typeOf(field), field.primitive] : [field.name, typeOf(field)],
-        ),
-      });
-    }
+  function classIndex(key: object, relation: Relation, describe: () => SavedClass): number {
+    let index = indexes[relation].get(key);
+    if (index === undefined) indexes[relation].set(key, (index = classes.push(describe()) - 1));
     return index;
   }
 
-  function saveInstance(instance: Ref, declared: object): SavedRef {
-    const id = idOf(instance);
-    if (seen.size === seen.add(id).size) return id;
+  function addClass(actual: SchemaClass, relation: Relation, carried: CarriedFields | undefined): number {
+    return classIndex(carried?.fields ?? actual, relation, () => {
+      const fields = [...fieldsOf(actual).map(describeField), ...(carried?.fields ?? [])];
+      if (relation !== "declared")
+        return { subclass: { ...nameOf(actual), ...(relation === "unknown" && { mayBeDeclared: true }) }, fields };
+      const savedClass = { fields };
+      declaredClasses.set(savedClass, actual);
+      return savedClass;
+    });
+  }
+
+  function saveInstance(instance: Ref, relation: Relation): SavedRef {
+    const id = unknown ? unknown.idOf(instance, state) : idOf(instance);
     const actual = instance.constructor as SchemaClass;
+    if (isSavedElsewhere?.(instance) || !isFirst(id)) {
+      if (relation !== "declared") sharedAsSubclass.add(actual);
+      return id;
+    }
     const fields = fieldsOf(actual);
-    const saved: SavedRef = [id, classIndex(actual, actual !== declared)];
+    const carried = unknown?.fieldsOf(instance);
+    const index = indexes[relation].get(carried?.fields ?? actual) ?? addClass(actual, relation, carried);
+    const saved: SavedRef = [id, index];
     for (const field of fields) {
       const value = instance[field.name] ?? null;
       saved.push(
@@ -97,6 +122,7 @@ export function saveState(state: TrackedState): SavedState {
             : saveCollection(value as Ref & Collection, field),
       );
     }
+    if (carried) saved.push(...saveCarriedFields(carried, writer));
     // Objects in other properties, such as physics bodies, cannot be rebuilt from their properties.
     const others = Object.keys(instance).filter(
       (name) => !fields.some((field) => field.name === name) && !["object", "function"].includes(typeof instance[name]),
@@ -106,12 +132,13 @@ export function saveState(state: TrackedState): SavedState {
   }
 
   function saveElement(element: unknown, { child }: Field): Json {
-    return child ? saveInstance(element as Ref, child) : encodeValue(element);
+    if (!child) return encodeValue(element);
+    return saveInstance(element as Ref, (element as Ref).constructor === child ? "declared" : "subclass");
   }
 
   function saveCollection(collection: Ref & Collection, field: Field): SavedRef {
-    const id = idOf(collection);
-    if (seen.size === seen.add(id).size) return id;
+    const id = unknown ? unknown.idOf(collection, state) : idOf(collection);
+    if (isSavedElsewhere?.(collection) || !isFirst(id)) return id;
     const saved: SavedRef = [id];
     if (field.kind === "array") {
       collection.forEach((element) => saved.push(saveElement(element, field)));
@@ -129,71 +156,151 @@ export function saveState(state: TrackedState): SavedState {
     return saved;
   }
 
-  return { root: saveInstance(state.root, state.root.constructor), classes, nextId: state.nextId };
+  function finish(): SavedClass[] {
+    for (const [savedClass, actual] of declaredClasses)
+      if (sharedAsSubclass.has(actual)) savedClass.sharedAs = nameOf(actual);
+    return classes;
+  }
+
+  const writer = { isFirst, classIndex, saveInstance, saveCollection, finish };
+  return writer;
 }
 
-export interface RestoredState {
-  /** The state's objects by id. */
-  refs: Map<number, Ref>;
-  /** Whether any of them has other fields than it was saved with. */
+export interface RestoredState extends Source {
+  /** Whether any of its objects has other fields than it was saved with. */
   hasOtherFields: boolean;
-  /** The saved fields that their classes no longer have. */
-  droppedFields: Set<string>;
 }
 
 /**
  * Replaces the content of a state. Objects that `onCreate` has put into fields are kept,
  * because it may hold references to them. `idGap` new ids are skipped, because clients may know them as other objects.
+ * Without `unknown`, the fields that the state's classes lack are dropped.
  */
 export function restoreState(
   state: TrackedState,
   saved: SavedState,
   library: SchemaLibrary,
   idGap: number,
+  unknown?: UnknownState,
 ): RestoredState {
+  const { restored, restoreRoot } = createReader(state, saved, library, idGap, unknown, undefined);
+  state.rebuild(saved.nextId + idGap, () => {
+    restoreRoot(state.root);
+    return restored.refs;
+  });
+  return restored;
+}
+
+/** Applies the result of `saveUnknownFields` to an instance. `outer` is the restored state of the same snapshot. */
+export function restoreUnknownFields(
+  instance: Ref,
+  saved: SavedTree,
+  state: TrackedState,
+  library: SchemaLibrary,
+  unknown: UnknownState | undefined,
+  outer: Source,
+): void {
+  createReader(state, saved, library, 0, unknown, outer).restoreRoot(instance);
+}
+
+function createReader(
+  state: TrackedState,
+  saved: SavedTree,
+  library: SchemaLibrary,
+  idGap: number,
+  unknown: UnknownState | undefined,
+  outer: Source | undefined,
+): { restored: RestoredState; restoreRoot: (root: Ref) => void } {
   const refs = new Map<number, Ref>();
+  const index = new ObjectIndex(saved);
+  const restored: RestoredState = { refs, index, collectionFields: new Map(), idGap, outer, hasOtherFields: false };
   const reused = new Set<unknown>();
-  let hasOtherFields = false;
-  const droppedFields = new Set<string>();
   const canReuse = (existing: unknown): existing is Ref => Boolean(existing) && reused.size < reused.add(existing).size;
 
-  function shared(id: number): Ref {
-    const ref = refs.get(id);
-    if (ref) return ref;
+  function findRestored(savedRef: SavedRef): Ref | undefined {
+    const id = typeof savedRef === "number" ? savedRef : savedRef[0];
+    return refs.get(id) ?? outer?.refs.get(id);
+  }
+
+  /** The first occurrence of a shared object may be in a field that this version lacks, and has therefore skipped. */
+  function definitionOf(savedRef: SavedRef, type: string): SavedObject {
+    if (typeof savedRef !== "number") return savedRef;
+    const definition = index.get(savedRef);
+    if (definition?.type === type) return definition.object;
     throw new Error("an object in the state is shared with a field that no longer exists");
   }
 
-  function findClass({ subclass, fields }: SavedClass, declared: SchemaClass): SchemaClass {
-    if (!subclass) return declared;
-    const names = String(fields.map(([name]) => name));
+  function findClass(savedClass: SavedClass, declared: SchemaClass, isDefinition: boolean): SchemaClass {
+    const { subclass, sharedAs, fields } = savedClass;
+    const className = subclass ?? (isDefinition ? undefined : sharedAs);
+    if (!className && isDefinition) return declared;
+    const names = fields.map(([name]) => name);
+    const namesIn = (candidate: SchemaClass): string[] => fieldsOf(candidate).map(({ name }) => name);
+    // A version that has carried some of the fields has saved those last.
+    const hasSameNames = (each: SchemaClass): boolean => String(namesIn(each).sort()) === String(names.toSorted());
+    if (!className) {
+      // Releases before 0.2 did not save `sharedAs`.
+      const isLikelier = (each: SchemaClass): boolean => each.prototype instanceof declared && hasSameNames(each);
+      if (hasSameNames(declared) || !state.classes.keys().some(isLikelier)) return declared;
+      throw new Error("an object in the state is shared with a field that no longer exists, and its class is unclear");
+    }
+    const mayBeDeclared = !isDefinition || subclass?.mayBeDeclared === true;
     // Classes may be anonymous, or share a minified name.
     const named = [...state.classes.keys()].filter(
-      (candidate) => candidate.prototype instanceof declared && candidate.name === subclass.name,
+      (candidate) =>
+        (candidate.prototype instanceof declared || (mayBeDeclared && candidate === declared)) &&
+        candidate.name === className.name,
     );
-    const alike =
-      named.length === 1
-        ? named
-        : named.filter((candidate) => String(fieldsOf(candidate).map(({ name }) => name)) === names);
+    const alike = named.length === 1 ? named : named.filter(hasSameNames);
     const found =
-      alike.length === 1 ? alike[0] : alike.find((candidate) => state.classes.get(candidate) === subclass.typeId);
-    if (found) return found;
-    throw new Error(`the state has an instance of ${subclass.name}, which is not a known subclass of ${declared.name}`);
+      alike.length === 1 ? alike[0] : alike.find((candidate) => state.classes.get(candidate) === className.typeId);
+    if (!found)
+      throw new Error(
+        `the state has an instance of ${className.name}, which is not a known subclass of ${declared.name}`,
+      );
+    if (!unknown || className.name !== "") return found;
+    // The next snapshot would have the fields of both classes, and match neither.
+    const [savedNames, ownNames] = [new Set(names), new Set(namesIn(found))];
+    if (savedNames.isSubsetOf(ownNames) || ownNames.isSubsetOf(savedNames)) return found;
+    throw new Error(
+      `the state has an instance of an anonymous subclass of ${declared.name} with other fields than the known one; give the subclasses names`,
+    );
   }
 
   function restoreInstance(savedRef: SavedRef, declared: SchemaClass, existing?: unknown): Ref {
-    if (typeof savedRef === "number") return shared(savedRef);
-    const [id, index, ...values] = savedRef;
-    const savedClass = saved.classes[index as number] as SavedClass;
-    const actual = findClass(savedClass, declared);
-    const instance = canReuse(existing) && existing.constructor === actual ? existing : instantiate(actual);
+    const shared = findRestored(savedRef);
+    if (shared) return shared;
+    const object = definitionOf(savedRef, "ref");
+    const actual = findClass(index.classOf(object), declared, object === savedRef);
+    return fill(canReuse(existing) && existing.constructor === actual ? existing : instantiate(actual), object);
+  }
+
+  function fill(instance: Ref, object: SavedObject): Ref {
+    const [id, , ...values] = object;
+    const savedClass = index.classOf(object);
+    const actual = instance.constructor;
     refs.set(id, instance);
     const fields = fieldsOf(actual);
-    hasOtherFields ||= fields.length !== savedClass.fields.length;
-    savedClass.fields.forEach(([name, type, primitive], position) => {
+    const carried: CarriedFields = { fields: [], values: [], source: restored };
+    restored.hasOtherFields ||= fields.length !== savedClass.fields.length;
+    savedClass.fields.forEach((description, position) => {
+      const [name, type, primitive] = description;
       const field = fields.find((candidate) => candidate.name === name);
       const value = values[position] ?? null;
-      hasOtherFields ||= field !== fields[position];
-      if (!field) return void droppedFields.add(name);
+      restored.hasOtherFields ||= field !== fields[position];
+      if (!field) {
+        if (!unknown) return;
+        // This version has it as an unsynchronized property, which it saves, and whose default would replace the value.
+        if (
+          type === "value" &&
+          Object.hasOwn(instance, name) &&
+          !["object", "function"].includes(typeof instance[name])
+        )
+          return void (instance[name] = decodeValue(value) ?? undefined);
+        carried.fields.push(description);
+        carried.values.push(value);
+        return;
+      }
       if (typeOf(field) !== type)
         throw new Error(
           `the field ${actual.name}.${name} was saved with the type "${type}", but now has the type "${typeOf(field)}"`,
@@ -213,16 +320,19 @@ export function restoreState(
     });
     for (const [name, value] of decodeValue(values[savedClass.fields.length] ?? []) as [string, unknown][])
       instance[name] = value;
+    if (carried.fields.length > 0) unknown?.carry(instance, outer ? undefined : id, carried);
     return instance;
   }
 
   function restoreCollection(savedRef: SavedRef, field: Field, owner: Ref, restoreElement: ElementRestorer): void {
-    if (typeof savedRef === "number") return void (owner[field.name] = shared(savedRef));
+    const shared = findRestored(savedRef);
+    if (shared) return void (owner[field.name] = shared);
     if (!canReuse(owner[field.name]))
       owner[field.name] = new library[COLLECTION_CLASSES[field.kind as keyof typeof COLLECTION_CLASSES]]();
     const collection = owner[field.name] as Ref & Collection;
-    const [id, ...items] = savedRef;
+    const [id, ...items] = definitionOf(savedRef, typeOf(field));
     refs.set(id, collection);
+    restored.collectionFields.set(collection, field);
     collection.clear();
     if (field.kind === "array") {
       for (const item of items) collection.push(restoreElement(item));
@@ -242,11 +352,12 @@ export function restoreState(
     }
   }
 
-  state.rebuild(saved.nextId + idGap, () => {
-    restoreInstance(saved.root, state.root.constructor as SchemaClass, state.root);
-    return refs;
-  });
-  return { refs, hasOtherFields, droppedFields };
+  function restoreRoot(root: Ref): void {
+    reused.add(root);
+    fill(root, saved.root as SavedObject);
+  }
+
+  return { restored, restoreRoot };
 }
 
 /** Refuses a value that clients would receive as another, because its field has changed its encoding. */

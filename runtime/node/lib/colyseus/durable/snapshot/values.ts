@@ -127,3 +127,9 @@ export function decodeValue(json: Json, link?: LinkDecoder): unknown {
       throw new Error(`it has a value of the unknown type ${JSON.stringify(type)}`);
   }
 }
+
+/** Returns the properties of an encoded plain object, without decoding their values. */
+export function propertiesOf(json: Json): [name: string, value: Json][] {
+  const object = json as Record<string, Json>;
+  return object.$ === "Object" ? (object.value as [string, Json][]) : Object.entries(object);
+}
