@@ -36,9 +36,12 @@ fn only_a_dead_hosts_actors_move_and_they_resume_from_their_snapshots() {
             on(world, other, async |tallies| {
                 tallies.get("a").tell(TallyCommand::Stop).unwrap();
             });
-            let updates = wait_for_task(world, follower);
+            // The link to the dead host times out about when the actor moves, and causes a gap of its
+            // own, before or after the event.
+            let mut updates = wait_for_task(world, follower);
+            updates.dedup_by(|a, b| a == "gap" && b == "gap");
             assert!(
-                updates.ends_with(&["gap".into(), "8".into()]),
+                updates == ["gap", "8"] || updates == ["gap", "8", "gap"],
                 "{updates:?}"
             );
             assert_eq!(log_count("started"), 13 + colocated + 1);
