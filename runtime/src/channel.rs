@@ -34,7 +34,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::any_presence::AnyPresence;
-use crate::json::Codec;
+use crate::json::{self, Codec};
 
 /// A topic with messages of type `T`, from [`AnyNode::channel`](crate::AnyNode::channel). It is
 /// cheap to create and to clone, and does not keep its node running.
@@ -69,7 +69,7 @@ impl<T> Channel<T> {
     where
         T: Serialize,
     {
-        let message = self.codec.encode(&self.name, message)?;
+        let message = json::encode(message)?;
         self.presence.publish(&*self.name, message).await.map(drop)
     }
 

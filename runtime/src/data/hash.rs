@@ -47,7 +47,7 @@ impl<K, V> Hash<K, V> {
         K: Borrow<Q>,
         V: Serialize,
     {
-        let value = json::encode_finite(value)?;
+        let value = json::encode(value)?;
         self.key
             .presence
             .hset(self.name(), field.to_string(), value)

@@ -1,18 +1,25 @@
-//! Detection of NaN and infinity, which `serde_json` writes as `null` without an error.
+//! Refusal of NaN and infinity, which `serde_json` writes as `null` without an error.
 //!
 //! One wrapper passes every call on, so a value is serialized only once.
 
-use std::cell::Cell;
 use std::fmt::Display;
 
 use serde::ser::{self, Serialize, Serializer};
 
-/// A value, a serializer or a compound that sets its flag at a number that is not finite.
-pub(super) struct Checked<'a, T>(pub(super) T, pub(super) &'a Cell<bool>);
+/// A value, a serializer or a compound that fails at a number that is not finite.
+pub(super) struct Checked<T>(pub(super) T);
 
-impl<T: Serialize + ?Sized> Serialize for Checked<'_, &T> {
+impl<T: Serialize + ?Sized> Serialize for Checked<&T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize(Checked(serializer, self.1))
+        self.0.serialize(Checked(serializer))
+    }
+}
+
+fn check<E: ser::Error>(is_finite: bool) -> Result<(), E> {
+    if is_finite {
+        Ok(())
+    } else {
+        Err(E::custom("it has a number that is NaN or infinite"))
     }
 }
 
@@ -29,32 +36,32 @@ macro_rules! plain {
 macro_rules! nested {
     ($($method:ident($($arg:ident: $type:ty),*);)*) => {$(
         fn $method<T: Serialize + ?Sized>(self, $($arg: $type,)* value: &T) -> Result<S::Ok, S::Error> {
-            self.0.$method($($arg,)* &Checked(value, self.1))
+            self.0.$method($($arg,)* &Checked(value))
         }
     )*};
 }
 
 macro_rules! compound {
     ($($method:ident($($arg:ident: $type:ty),*) -> $compound:ident;)*) => {$(
-        type $compound = Checked<'a, S::$compound>;
+        type $compound = Checked<S::$compound>;
 
         fn $method(self, $($arg: $type),*) -> Result<Self::$compound, S::Error> {
-            Ok(Checked(self.0.$method($($arg),*)?, self.1))
+            Ok(Checked(self.0.$method($($arg),*)?))
         }
     )*};
 }
 
-impl<'a, S: Serializer> Serializer for Checked<'a, S> {
+impl<S: Serializer> Serializer for Checked<S> {
     type Ok = S::Ok;
     type Error = S::Error;
 
     fn serialize_f32(self, value: f32) -> Result<S::Ok, S::Error> {
-        self.1.update(|is_set| is_set || !value.is_finite());
+        check(value.is_finite())?;
         self.0.serialize_f32(value)
     }
 
     fn serialize_f64(self, value: f64) -> Result<S::Ok, S::Error> {
-        self.1.update(|is_set| is_set || !value.is_finite());
+        check(value.is_finite())?;
         self.0.serialize_f64(value)
     }
 
@@ -102,12 +109,12 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
 
 macro_rules! parts {
     ($($compound:ident { $($method:ident($($arg:ident: $type:ty)?);)+ })*) => {$(
-        impl<C: ser::$compound> ser::$compound for Checked<'_, C> {
+        impl<C: ser::$compound> ser::$compound for Checked<C> {
             type Ok = C::Ok;
             type Error = C::Error;
 
             $(fn $method<T: Serialize + ?Sized>(&mut self, $($arg: $type,)? value: &T) -> Result<(), C::Error> {
-                self.0.$method($($arg,)? &Checked(value, self.1))
+                self.0.$method($($arg,)? &Checked(value))
             })+
 
             fn end(self) -> Result<C::Ok, C::Error> {

@@ -4,7 +4,6 @@
 mod finite;
 
 use std::any::type_name;
-use std::cell::Cell;
 use std::time::Duration;
 
 use headcount_presence::{Error, Result};
@@ -17,24 +16,11 @@ use self::finite::Checked;
 
 const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Refuses NaN and infinity.
-pub(crate) fn encode_finite<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>> {
-    match encode(value)? {
-        (json, false) => Ok(json),
-        (_, true) => Err(Error::NotSerializable {
-            reason: "it has a number that is NaN or infinite".to_owned(),
-        }),
-    }
-}
-
-/// Also returns whether a NaN or an infinity has become `null`.
-fn encode<T: Serialize + ?Sized>(value: &T) -> Result<(Vec<u8>, bool)> {
-    let has_lost_a_number = Cell::new(false);
-    let json = serde_json::to_vec(&Checked(value, &has_lost_a_number));
-    let json = json.map_err(|error| Error::NotSerializable {
+/// Refuses NaN and infinity, because no reader could decode the value with a `null` in their place.
+pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>> {
+    serde_json::to_vec(&Checked(value)).map_err(|error| Error::NotSerializable {
         reason: error.to_string(),
-    })?;
-    Ok((json, has_lost_a_number.get()))
+    })
 }
 
 /// An empty value, which Redis clients and `track` may store, reads as `null`.
@@ -42,33 +28,18 @@ pub(crate) fn parse<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     serde_json::from_slice(if json.is_empty() { b"null" } else { json })
 }
 
-/// A node's encoding and decoding, which limits its warnings: during a deploy, every value may be
+/// A node's decoding, which limits its warnings: during a deploy, every value may be
 /// undecodable.
 #[derive(Debug, Default)]
 pub(crate) struct Codec {
     undecodable: RateLimit,
     skipped: RateLimit,
-    not_finite: RateLimit,
 }
 
 #[derive(Debug, Default)]
 struct RateLimit(Mutex<Option<Instant>>);
 
 impl Codec {
-    /// Only warns of NaN and infinity, because readers whose field is an `Option` decode the `null`.
-    pub(crate) fn encode<T: Serialize + ?Sized>(&self, topic: &str, value: &T) -> Result<Vec<u8>> {
-        let (json, has_lost_a_number) = encode(value)?;
-        if has_lost_a_number && self.not_finite.allows() {
-            tracing::warn!(
-                ?topic,
-                value = type_name::<T>(),
-                "a number that is NaN or infinite is written as null, so readers may be unable to \
-                 decode the whole value; check the number before you write it"
-            );
-        }
-        Ok(json)
-    }
-
     pub(crate) fn decode<T: DeserializeOwned>(&self, topic: &str, json: &[u8]) -> Option<T> {
         let decoded = parse(json);
         if let Err(error) = &decoded
@@ -125,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_is_not_finite_is_found_anywhere_and_other_values_are_unchanged() {
+    fn a_number_that_is_not_finite_is_refused_anywhere_and_other_values_are_unchanged() {
         for number in [1.5, f64::NAN, f64::NEG_INFINITY] {
             for shape in [
                 Shape::Newtype(number as f32),
@@ -135,8 +106,8 @@ mod tests {
                 },
             ] {
                 let value = BTreeMap::from([(1, Shape::Unit), (2, shape)]);
-                let expected = (serde_json::to_vec(&value).unwrap(), !number.is_finite());
-                assert_eq!(encode(&value), Ok(expected));
+                let expected = serde_json::to_vec(&value).unwrap();
+                assert_eq!(encode(&value).ok(), number.is_finite().then_some(expected));
             }
         }
     }

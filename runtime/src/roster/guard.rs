@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::logins::Connection;
 use super::services::RosterServices;
-use crate::json::Codec;
+use crate::json;
 use crate::simulation::fail_in_outage;
 
 /// Keeps a session in a [`Roster`](super::Roster) connected until it is dropped or its node stops. The
@@ -20,7 +20,6 @@ use crate::simulation::fail_in_outage;
 pub struct Guard<M> {
     connection: Arc<Connection>,
     services: Arc<RosterServices>,
-    codec: Arc<Codec>,
     meta: PhantomData<fn(M)>,
 }
 
@@ -29,7 +28,6 @@ impl<M> Guard<M> {
         connection: Connection,
         is_seat: bool,
         services: &Arc<RosterServices>,
-        codec: &Arc<Codec>,
     ) -> Self {
         let connection = Arc::new(connection);
         services.logins.insert(Arc::clone(&connection));
@@ -45,7 +43,6 @@ impl<M> Guard<M> {
         Self {
             connection,
             services: Arc::clone(services),
-            codec: Arc::clone(codec),
             meta: PhantomData,
         }
     }
@@ -120,7 +117,7 @@ impl<M: Serialize> Guard<M> {
     /// Those of [`Roster::track`](super::Roster::track), and [`Error::Closed`](crate::Error::Closed) after
     /// a kick, a later login or the loss of its seat has ended the session. A failed update is not retried.
     pub async fn update(&self, meta: &M) -> Result<()> {
-        let meta = self.codec.encode(&self.connection.roster, meta)?;
+        let meta = json::encode(meta)?;
         if self.connection.has_simulated_outages {
             fail_in_outage("update", &self.connection.roster).await?;
         }
@@ -133,7 +130,7 @@ impl<M: Serialize> Guard<M> {
     /// # Errors
     /// Those of `update`.
     pub fn set_meta(&self, meta: &M) -> Result<()> {
-        let meta = self.codec.encode(&self.connection.roster, meta)?;
+        let meta = json::encode(meta)?;
         self.connection.tracked.set_meta(meta)
     }
 }

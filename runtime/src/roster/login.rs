@@ -140,7 +140,7 @@ impl<M> Roster<M> {
             has_simulated_outages: self.presence.has_simulated_outages(),
             ended: SetOnce::new(),
         };
-        let guard = Guard::new(connection, is_seat, services, &self.decoding.codec);
+        let guard = Guard::new(connection, is_seat, services);
         if let Some(local) = exclusive_in {
             services.add_exclusive(roster, &local, key.as_bytes());
         }

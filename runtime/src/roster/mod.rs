@@ -71,7 +71,7 @@ pub use self::results::{List, Page, Session, Update};
 pub(crate) use self::services::RosterServices;
 pub use self::streams::{Follower, Updates};
 use crate::any_presence::AnyPresence;
-use crate::json::Codec;
+use crate::json::{self, Codec};
 use crate::simulation::{SimulatedCall, fail_in_outage};
 
 /// A shorter delay could report a player whose mark has arrived just before their session.
@@ -259,7 +259,7 @@ impl<M> Roster<M> {
     where
         M: Serialize,
     {
-        let meta = self.decoding.codec.encode(self.name(), meta)?;
+        let meta = json::encode(meta)?;
         self.track_encoded(key.as_ref(), &meta).await
     }
 
@@ -328,7 +328,7 @@ impl<M> Roster<M> {
     where
         M: Serialize,
     {
-        let (key, meta) = (key.as_ref(), self.decoding.codec.encode(self.name(), meta)?);
+        let (key, meta) = (key.as_ref(), json::encode(meta)?);
         let seat = if let Some(presence) = self.early() {
             (self.untyped())
                 .take_seat_when_ready(presence, key.into(), meta, limit)

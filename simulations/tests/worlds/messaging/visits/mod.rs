@@ -324,13 +324,34 @@ fn twenty_thousand_players_of_a_crashed_server_are_reported_in_time() {
 }
 
 #[test]
-fn a_warning_shows_marks_without_a_handler_and_a_number_that_json_loses() {
+fn a_number_that_json_would_lose_is_refused() {
+    Simulation::new(0).nodes(1).run(|world| {
+        world.start_all();
+        let refusals = spawn(world, "n0", async |node| {
+            let online = node.roster::<f64>("online");
+            let guard = online.track("ann", &1.0).await.unwrap();
+            [
+                online.track("bob", &f64::NAN).await.err(),
+                guard.update(&f64::INFINITY).await.err(),
+                guard.set_meta(&f64::NAN).err(),
+                node.channel::<f64>("x").publish(&f64::NAN).await.err(),
+            ]
+        });
+        for error in wait_for_task(world, refusals) {
+            let is_refused = matches!(error, Some(Error::NotSerializable { .. }));
+            assert!(is_refused, "{error:?}");
+        }
+    });
+}
+
+#[test]
+fn a_warning_shows_marks_without_a_handler() {
     let simulation = Simulation::new(0)
         .nodes(1)
         .tick(Duration::from_millis(100))
         .node(async |server| {
             let online = server.node().roster::<f64>("online").report_offline();
-            drop(online.track("ann", &f64::NAN).await?);
+            drop(online.track("ann", &1.0).await?);
             Ok(())
         });
     let exploration = simulation
@@ -341,10 +362,6 @@ fn a_warning_shows_marks_without_a_handler_and_a_number_that_json_loses() {
         .try_replay(&exploration.plan(0).to_json())
         .unwrap_err()
         .to_string();
-    for warning in [
-        "no server handles the offline events",
-        "NaN or infinite is written as null",
-    ] {
-        assert_eq!(report.matches(warning).count(), 1, "{report}");
-    }
+    let warning = "no server handles the offline events";
+    assert_eq!(report.matches(warning).count(), 1, "{report}");
 }
