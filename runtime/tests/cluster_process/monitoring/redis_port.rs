@@ -90,6 +90,27 @@ fn a_write_to_a_reserved_key_is_logged_once() {
 }
 
 #[test]
+fn the_primarys_logs_name_the_client_of_a_forwarded_command() {
+    let (mut node, port) = spawn(&[]);
+    node.ready();
+    let [mut shop, mut lobby] = ["shop", "lobby"].map(|name| {
+        let mut client = Client::connect(port);
+        client.call(&format!("CLIENT SETNAME {name}"));
+        client
+    });
+    lobby.call("CONFIG SET slowlog-log-slower-than 0");
+    lobby.call("SET text a");
+    assert!(shop.call("SADD text a").starts_with("-WRONGTYPE"));
+    node.logs("SADD from the client");
+    let lines = node.log_lines("a Redis command was refused");
+    assert!(lines[0].contains(" name=shop "), "{lines:#?}");
+    lobby.call("SLOWLOG RESET");
+    shop.call("INCR visits");
+    let slow = lobby.call("SLOWLOG GET");
+    assert!(slow.contains("visits") && slow.contains("shop"), "{slow}");
+}
+
+#[test]
 fn each_kind_of_refusal_is_logged_once_with_the_clients_name_and_all_are_counted() {
     let (mut node, port) = spawn(&[("HEADCOUNT_RESP_MODE", "local")]);
     node.ready();

@@ -7,6 +7,7 @@
 //! takes it back, with what is unsent, before it produces any output of its own.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::pin::Pin;
@@ -16,6 +17,7 @@ use std::task::{Context, Poll, Waker};
 
 use headcount_rpc::client::budget::{Charge, Usage};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::ServerState;
@@ -76,6 +78,36 @@ pub(crate) struct ClientInfo {
     pub(crate) library_version: String,
     /// The number of channel, pattern and shard channel subscriptions.
     pub(crate) subscriptions: [usize; 3],
+    /// On the primary, the client whose forwarded commands this one executes.
+    pub(crate) forwarded_for: Option<ClientLabel>,
+}
+
+/// What the logs say of a client: its address, and the labels that it has reported.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ClientLabel {
+    addr: Option<SocketAddr>,
+    pub(crate) name: String,
+    library: String,
+}
+
+impl ClientLabel {
+    pub(crate) fn addr(&self) -> String {
+        format_addr(self.addr)
+    }
+}
+
+/// The format is that of `CLIENT LIST`.
+impl fmt::Display for ClientLabel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.addr())?;
+        let labels = [("name", &self.name), ("lib-name", &self.library)];
+        let mut given = labels.into_iter().filter(|(_, value)| !value.is_empty());
+        given.try_for_each(|(label, value)| write!(f, " {label}={value}"))
+    }
+}
+
+fn format_addr(addr: Option<SocketAddr>) -> String {
+    addr.map_or_else(|| "unix:0".to_owned(), |addr| addr.to_string())
 }
 
 /// What a connection was last doing, for `CLIENT LIST`.
@@ -194,17 +226,15 @@ impl Client {
     }
 
     pub(crate) fn peer_addr(&self) -> String {
-        self.peer_addr
-            .map_or_else(|| "unix:0".to_owned(), |peer_addr| peer_addr.to_string())
+        format_addr(self.peer_addr)
     }
 
-    /// Its address and self-reported labels, in the format of `CLIENT LIST`.
-    pub(crate) fn describe(&self) -> String {
+    pub(crate) fn label(&self) -> ClientLabel {
         let info = self.info.lock();
-        let labels = [("name", &info.name), ("lib-name", &info.library)];
-        let given = labels.into_iter().filter(|(_, value)| !value.is_empty());
-        given.fold(self.peer_addr(), |text, (label, value)| {
-            format!("{text} {label}={value}")
+        info.forwarded_for.clone().unwrap_or_else(|| ClientLabel {
+            addr: self.peer_addr,
+            name: info.name.clone(),
+            library: info.library.clone(),
         })
     }
 
@@ -385,6 +415,7 @@ impl Default for ClientInfo {
             library,
             library_version,
             subscriptions,
+            forwarded_for: None,
         }
     }
 }

@@ -175,18 +175,7 @@ impl Session {
         node: &NodeId,
         max_output_bytes: usize,
     ) -> Self {
-        let peer = server
-            .node
-            .member_details()
-            .into_iter()
-            .find(|peer| peer.member.node == *node);
-        let client = Arc::new(Client::new(
-            server,
-            PEER_ID,
-            peer.map(|peer| peer.member.addr),
-            None,
-        ));
-        client.info.lock().name = format!("forwarded-by-{node}");
+        let client = Arc::new(Client::new(server, PEER_ID, None, None));
         let mut session = Self {
             // Only a ready node can be the primary.
             is_node_ready: true,
@@ -536,7 +525,7 @@ impl Session {
         {
             let user = self.client.info.lock().user.clone();
             tracing::warn!(node = %self.server.node.me().node, "{} was sent by the Redis client {} user={user} db={}",
-                command.name.to_uppercase(), self.client.describe(), self.database.number());
+                command.name.to_uppercase(), self.client.label(), self.database.number());
         }
         if self.needs_primary(command) {
             return self.execute_on_primary(command, parser);
@@ -884,7 +873,7 @@ impl Session {
             && !self.server.has_reserved_write.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(node = %self.server.node.me().node, "{} from the Redis client {} names a reserved key, which \
-                KEYS, SCAN and FLUSHALL skip; do not begin keys with `headcount:`", command.name.to_uppercase(), self.client.describe());
+                KEYS, SCAN and FLUSHALL skip; do not begin keys with `headcount:`", command.name.to_uppercase(), self.client.label());
         }
     }
 

@@ -49,7 +49,7 @@ impl ErrorLog {
         let Some(kinds) = self.insert(kind) else {
             return;
         };
-        let (node, client) = (&self.node, client.describe());
+        let (node, client) = (&self.node, client.label());
         let printable = |text: &str| text.replace(char::is_control, " ");
         let (command, error) = (
             printable(&excerpt(command).to_uppercase()),

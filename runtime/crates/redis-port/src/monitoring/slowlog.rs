@@ -76,7 +76,7 @@ impl SlowLog {
             return;
         }
         let line = summarize(command, args);
-        let client_name = client.info.lock().name.clone();
+        let client = client.label();
         let mut entries = self.entries.lock();
         let id = entries.next_id;
         entries.next_id += 1;
@@ -85,8 +85,8 @@ impl SlowLog {
             at,
             elapsed,
             line,
-            client_addr: client.peer_addr(),
-            client_name,
+            client_addr: client.addr(),
+            client_name: client.name,
         });
         entries.newest_first.truncate(self.max_len());
     }

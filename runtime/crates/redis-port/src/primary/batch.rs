@@ -254,6 +254,7 @@ impl Session {
             database: self.database,
             watch: self.watch.as_ref().map(|guard| guard.ticket),
             is_transaction,
+            client: self.client.label(),
         })
     }
 

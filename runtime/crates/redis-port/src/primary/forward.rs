@@ -17,6 +17,7 @@ use super::batch::Batch;
 use super::{OUTCOME_UNKNOWN, encode_errors};
 use crate::ServerState;
 use crate::commands::prelude::CommandSpec;
+use crate::connection::clients::ClientLabel;
 use crate::connection::session::{Session, Step};
 use crate::execution::blocking::Blocked;
 use crate::execution::watch::{self, WatchHolder, WatchTicket};
@@ -48,6 +49,8 @@ pub(super) enum Request {
         watch: Option<WatchTicket>,
         /// Whether they are `MULTI` and its queue, and only the reply to `EXEC` is wanted.
         is_transaction: bool,
+        /// For the primary's logs.
+        client: ClientLabel,
     },
     Unwatch {
         token: u64,

@@ -113,13 +113,14 @@ impl Service {
             permissions = Some(Arc::new(Permissions::from_rules(user, rules)));
             header = codec::decode_next_versioned(&mut commands).ok()?;
         }
-        let (is_resp3, database, watch, is_transaction) = match header {
+        let (is_resp3, database, watch, is_transaction, client) = match header {
             Request::Execute {
                 is_resp3,
                 database,
                 watch,
                 is_transaction,
-            } => (is_resp3, database, watch, is_transaction),
+                client,
+            } => (is_resp3, database, watch, is_transaction, client),
             Request::Unwatch { token } => {
                 server.watched.release(token);
                 return None;
@@ -133,6 +134,7 @@ impl Service {
         } else {
             Protocol::Resp2
         };
+        session.client.info.lock().forwarded_for = Some(client);
         session.database = database;
         session.permissions = permissions;
         session.watch = watch.map(|ticket| WatchGuard::new(server, ticket, WatchHolder::None));

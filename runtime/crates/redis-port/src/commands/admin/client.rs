@@ -168,6 +168,7 @@ fn info_line(client: &Client, caller_id: u64) -> String {
         library,
         library_version,
         subscriptions: [channels, patterns, shards],
+        forwarded_for: _,
     } = info;
     format!(
         "id={} addr={} laddr={} name={name} age={} idle={idle} flags={flags} db={} sub={channels} \
