@@ -25,7 +25,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "Atomic commands fail, and in primary mode all commands."
+          summary: "Atomic commands fail, and in primary mode all data commands."
           description: "Start or reconnect the nodes that headcount doctor names, or FORGET those that have stopped for good. Check that the voters can write to their disks."
       - alert: HeadcountNoPrimary
         expr: headcount_condition{condition="no_primary"} == 1

@@ -192,7 +192,7 @@ impl Condition {
             Self::Leaving => "the node is leaving the cluster",
             Self::Joining => "the node has not loaded the cluster's data yet",
             Self::NoMajority => {
-                "there is no majority, so atomic commands fail, and in primary mode all commands"
+                "there is no majority, so atomic commands fail, and in primary mode all data commands"
             }
             Self::NoPrimary => "no primary can be reached, so the commands of Redis clients fail",
             Self::LogStalled => "a committed Raft entry cannot be applied, so later ones wait",

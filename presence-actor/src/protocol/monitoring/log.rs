@@ -142,20 +142,20 @@ fn log_shortfall(node: &str, shortfall: &Shortfall) {
         TryAgain::NoVoters { .. } if shortfall.is_new => warn!(
             %node,
             "no majority: all voters must meet once before a new or upgraded cluster elects its first leader. Until then, \
-             atomic commands fail with TRYAGAIN, and in primary mode all commands. Start these voters, or correct \
+             atomic commands fail with TRYAGAIN, and in primary mode all data commands. Start these voters, or correct \
              `voters`: {absent}"
         ),
         TryAgain::NoVoters { voters, .. } => warn!(
             %node, voters,
             "no majority: at most half of the {voters} voters are up and have caught up. \
-             Atomic commands, and in primary mode all commands, fail with TRYAGAIN. Not up: {absent}. Up, but \
+             Atomic commands, and in primary mode all data commands, fail with TRYAGAIN. Not up: {absent}. Up, but \
              without their state or a working disk: {behind}. To replace a permanently lost voter, start a process under \
              its name"
         ),
         TryAgain::NoMajority { known, .. } => warn!(
             %node, known,
             "no majority: at most half of the {known} nodes that vote are up as seen from this node. \
-             Atomic commands, and in primary mode all commands, fail with TRYAGAIN until enough of \
+             Atomic commands, and in primary mode all data commands, fail with TRYAGAIN until enough of \
              these nodes are back: {absent}. Use FORGET to remove a node whose process has stopped permanently, but never \
              one that may still be running behind a partition"
         ),
