@@ -40,11 +40,21 @@ pub(crate) struct ProbeReply {
 /// A version vector on the wire.
 pub(crate) type WireVector = Vec<(Origin, u64)>;
 
+/// An origin that is Gone and not yet forgotten.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct GoneOrigin {
+    pub(crate) origin: Origin,
+    /// If its node timed out, for how long it may still return under a new origin. Otherwise zero.
+    pub(crate) held_ms: u64,
+    /// For how long the hold of any node that times out still applies to it.
+    pub(crate) recent_ms: u64,
+}
+
 /// What a node knows of all origins' streams.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KnownVersions {
     pub(crate) vector: WireVector,
-    /// Origins that are Gone and of which the sender stores no entries. They still count as known.
+    /// Origins that are Gone and of which the sender stores only shared entries. They still count as known.
     pub(crate) retired: WireVector,
     /// Origins that the sender has forgotten: in a snapshot, all that it has a record of;
     /// otherwise, those that the receiver still mentions.
@@ -68,10 +78,8 @@ pub(crate) enum Frame {
     Hello {
         known: KnownVersions,
         ready: bool,
-        /// Origins that are permanently Gone, whose ephemeral entries must not reappear. For a node
-        /// that timed out, the number is the milliseconds during which it may still return under a
-        /// new origin.
-        gone: Vec<(Origin, u64)>,
+        /// Origins that are permanently Gone, whose ephemeral entries must not reappear.
+        gone: Vec<GoneOrigin>,
         /// Peers that are Up. A joining node should connect to them before it becomes ready.
         up: Vec<(Origin, NodeId)>,
         /// Nodes that are Down or timed out recently. A joining node counts them too.

@@ -52,6 +52,7 @@ pub use self::peers::PATIENCE;
 use self::peers::Peers;
 pub(crate) use self::peers::{Audience, Awaited, Recipients};
 use self::replication::comparison::Comparison;
+use self::replication::gc_holds::GcHolds;
 use self::replication::incoming_ops::IncomingOps;
 pub use self::replication::lag::Lag;
 use self::replication::lag::LagMonitor;
@@ -94,6 +95,7 @@ pub struct State {
     /// The last local operation that any peer has acknowledged. That peer may be Gone by now.
     max_acked: u64,
     origin_gc: OriginGc,
+    gc_holds: GcHolds,
     pulls: Pulls,
     lag: LagMonitor,
     /// The peers that have yet to get the version vector in this cycle of gossip rounds.
@@ -168,6 +170,7 @@ impl State {
             returning: ReturningNodes::new(),
             max_acked: 0,
             origin_gc: OriginGc::default(),
+            gc_holds: GcHolds::default(),
             incoming: IncomingOps::default(),
             snapshot_loader: SnapshotLoader::default(),
             comparison: Comparison::default(),

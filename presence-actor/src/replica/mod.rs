@@ -21,7 +21,7 @@ pub(crate) mod sessions;
 pub(crate) mod store;
 pub(crate) mod writes;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use headcount_cluster::{HlcClock, Member, NodeId, Origin, WallMs};
 
@@ -43,7 +43,6 @@ use crate::types::limits::Limits;
 use origin::Origins;
 use sessions::session_numbers::SessionNumbers;
 use store::accounting::index_memory::IndexMemory;
-use store::key_state::KeyState;
 use store::keyspace::Keyspace;
 
 /// How far a replica may be behind data files and peers that it has not merged.
@@ -274,16 +273,6 @@ impl Replica {
         let mut forgotten = crdts::VClock::new();
         forgotten.dots.extend(self.origins.forgotten.iter());
         forgotten
-    }
-
-    /// The origins of all stored entries, including hidden ones. Scans the whole replica.
-    pub fn authors(&self) -> BTreeSet<Origin> {
-        let tags = self.keyspace.keys.values().flat_map(KeyState::tags);
-        let authors: BTreeSet<OriginIx> = tags.map(|tag| tag.origin).collect();
-        authors
-            .into_iter()
-            .map(|ix| self.origins.name(ix))
-            .collect()
     }
 
     /// Whether any key has a deadline, in which case reads need the current time.

@@ -28,7 +28,7 @@ const STOP_RECORD: &str = "left:1";
 impl Replica {
     /// Whether any node stores this cluster's data on disk, or has done so.
     pub fn has_persistence(&self) -> bool {
-        self.origins.has_dormant() || self.keyspace.keys.get(PERSISTENT_NODES_KEY).is_some()
+        self.keyspace.keys.get(PERSISTENT_NODES_KEY).is_some()
     }
 
     /// Whether the cluster has a persistent node now, present or not.

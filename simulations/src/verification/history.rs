@@ -5,7 +5,7 @@
 //! virtual time since the start. Clients and nodes are identified by their numbers in the plan, and
 //! processes by their unique [`Origin`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
@@ -258,8 +258,6 @@ pub struct NodeSample {
     pub held: bool,
     /// Whether it retains tombstones, and their authors' origins, for a node that it has never met.
     pub expects_strangers: bool,
-    /// The origins whose entries it holds. Set only in the final samples.
-    pub authors: BTreeSet<Origin>,
     /// Its statistics.
     pub stats: Stats,
     /// How many outgoing messages it has dropped for each peer. Peers with none are omitted.

@@ -105,7 +105,9 @@ impl State {
 
     /// Stores a reply for another node, which may resend its call.
     fn store_reply(&mut self, caller: Origin, number: u64, record: ReplyRecord) {
-        if !self.origins.is_gone(caller) || self.is_gc_held() && record.popped.is_some() {
+        if !self.origins.is_gone(caller)
+            || record.popped.is_some() && self.may_caller_return(caller)
+        {
             self.atomic.replies.insert(caller, number, record);
         }
     }
@@ -113,11 +115,15 @@ impl State {
     /// Drops the replies for a Gone caller. Its pops are kept while it may return under another
     /// origin.
     pub(crate) fn drop_replies(&mut self, caller: Origin) {
-        if self.is_gc_held() {
+        if self.may_caller_return(caller) {
             self.atomic.replies.retain_pops(caller);
         } else {
             self.atomic.replies.take_caller(caller);
         }
+    }
+
+    fn may_caller_return(&self, caller: Origin) -> bool {
+        self.is_gc_held() && self.is_recent_origin(caller)
     }
 
     pub(crate) fn handle_replies_acked(&mut self, caller: Origin, through: u64) {

@@ -310,6 +310,7 @@ impl State {
         if down.is_empty() && !was_voter && !was_missing && !was_held && !was_persistent {
             return Err(ForgetError::Unknown);
         }
+        self.record_forget();
         let declare_gone = |origin| StateEvent::DeclareGone(origin, GoneReason::Forgotten);
         self.events.extend(down.into_iter().map(declare_gone));
         self.peers

@@ -8,6 +8,7 @@
 
 pub(crate) mod anti_entropy;
 pub(crate) mod comparison;
+pub(crate) mod gc_holds;
 pub(crate) mod incoming_ops;
 pub(crate) mod lag;
 mod log_pruning;

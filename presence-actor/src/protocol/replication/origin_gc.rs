@@ -1,7 +1,7 @@
 //! Garbage collection of origins, so that restarts do not make version vectors grow.
 //!
-//! A node *retires* a Gone origin when it holds nothing from it: no entry, no pending or logged
-//! operation, no removal that it still has to repeat, and no counter tombstone. Nodes report which
+//! A node *retires* a Gone origin when it holds nothing from it but shared entries: no pending or
+//! logged operation, and no removal that it still has to repeat. Nodes report which
 //! origins in their vectors they have retired. A node *forgets* an origin when every peer that may
 //! return has retired it at the same sequence number. All of them have then applied all its
 //! operations, and none has an entry that could reappear. Retirement is permanent, so the order of
@@ -12,16 +12,12 @@
 //! wrote. So a batch of origins is forgotten only after everything that the logs held at the start
 //! of the batch is pruned. A node that lacks any of that history then needs a snapshot.
 //!
-//! With persistence, an origin is retired even if some of its entries remain, and a node may return
-//! with a data file of any age. Each batch then starts with an empty operation, the *witness*: a
-//! node whose vector lacks it needs a snapshot.
-
-use std::collections::BTreeMap;
-use std::time::Duration;
+//! The entries of a forgotten origin are in no version vector. Once there can be such entries, here
+//! or in a data file, each batch starts with an empty operation, the *witness*: a node whose vector
+//! lacks it needs a snapshot.
 
 use crdts::VClock;
-use headcount_cluster::primitives::knobs::Knob;
-use headcount_cluster::{GoneReason, NodeId, Origin, WallMs};
+use headcount_cluster::{Origin, WallMs};
 
 use crate::format::atomic::Dot;
 use crate::format::dot::OriginIx;
@@ -29,21 +25,15 @@ use crate::format::encoding;
 use crate::format::journal::JournalRecord;
 use crate::format::wire::{KnownVersions, WireVector};
 use crate::protocol::State;
+use crate::protocol::peers::Peer;
+use crate::replica::origin::OriginState;
 use crate::replica::store::authors::OriginStatus;
 use crate::telemetry::uptime::Uptime;
-use crate::types::limits::{
-    MAX_FORGOTTEN_ORIGINS, MAX_FORGOTTEN_WITH_PERSISTENCE, TOMBSTONE_RETENTION,
-};
+use crate::types::limits::{MAX_FORGOTTEN_ORIGINS, MAX_FORGOTTEN_WITH_PERSISTENCE};
 
 /// The state of origin garbage collection.
 #[derive(Debug, Default)]
 pub(crate) struct OriginGc {
-    /// Nodes that timed out, and until when they may return.
-    holds: BTreeMap<Origin, Uptime>,
-    /// The names of those that were members here.
-    names: BTreeMap<Origin, NodeId>,
-    /// Holds that `FORGET` has released, and until when a peer that has missed that may report them.
-    released: BTreeMap<Origin, Uptime>,
     /// When most nodes were last absent.
     pub(super) outnumbered_at: Uptime,
     batch: Option<GcBatch>,
@@ -61,103 +51,7 @@ struct GcBatch {
 }
 
 impl State {
-    /// Pauses garbage collection for `time`, at most [`TOMBSTONE_RETENTION`], because a node that
-    /// timed out may return with its data under a new origin.
-    pub(crate) fn hold_gc(&mut self, origin: Origin, time: Duration) {
-        if self.origin_gc.released.contains_key(&origin) {
-            return;
-        }
-        let name = self.peers.get(&origin).map(|it| it.member.node.clone());
-        self.origin_gc.names.extend(name.map(|name| (origin, name)));
-        let until = self
-            .uptime
-            .uptime()
-            .plus(time.min(Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)));
-        let held = self.origin_gc.holds.entry(origin).or_insert(until);
-        *held = until.max(*held);
-        self.origin_gc.batch = None;
-    }
-
-    /// Ends the holds that are selected by origin and node name, and notifies the peers, which may not
-    /// know the names. Returns whether there were any.
-    pub(crate) fn release_gc_holds(
-        &mut self,
-        is_selected: impl Fn(Origin, Option<&NodeId>) -> bool,
-    ) -> bool {
-        let gc = &mut self.origin_gc;
-        let is_released = |it: &Origin, _: &mut Uptime| is_selected(*it, gc.names.get(it));
-        let released: BTreeMap<Origin, Uptime> = gc.holds.extract_if(.., is_released).collect();
-        let origins: Vec<Origin> = released.keys().copied().collect();
-        gc.released.extend(released);
-        if !origins.is_empty() {
-            self.broadcast_gone(&origins, GoneReason::Forgotten);
-            // Those that were only suspended.
-            self.handle_gone(&origins, GoneReason::Forgotten, self.uptime.last_round_at());
-        }
-        !origins.is_empty()
-    }
-
-    /// A suspended member has returned, and takes part in garbage collection again.
-    pub(crate) fn end_gc_hold(&mut self, origin: Origin) {
-        self.origin_gc.holds.remove(&origin);
-    }
-
-    /// Whether this origin timed out and its node may still return.
-    pub(crate) fn is_gc_held_for(&self, origin: Origin) -> bool {
-        self.origin_gc.holds.contains_key(&origin)
-    }
-
-    /// Whether origins are kept for a node that timed out and may return.
-    pub fn is_gc_held(&self) -> bool {
-        !self.origin_gc.holds.is_empty()
-    }
-
-    /// Whether a node that this one has never contacted may return: the author of a known
-    /// operation, or a node that was absent when this one joined.
-    pub fn has_unknown_nodes(&self) -> bool {
-        self.peers.timed_out_count() > 0 || self.peers.has_unknown_authors(&self.replica)
-    }
-
-    /// Every Gone origin that is not forgotten, with the milliseconds during which its node may
-    /// still return under another origin, or zero if it may not. A joining node waits equally long,
-    /// because all the nodes that it joins may be gone before then.
-    pub(crate) fn gone_and_held(&self) -> Vec<(Origin, u64)> {
-        let never_contacted = self
-            .origin_gc
-            .holds
-            .keys()
-            .filter(|origin| self.origins.find(**origin).is_none())
-            .copied();
-        let gone = self
-            .origins
-            .gone()
-            .map(|(origin, _)| origin)
-            .chain(never_contacted);
-        gone.map(|origin| (origin, self.gc_hold_ms(origin)))
-            .collect()
-    }
-
-    /// For how many milliseconds a node that timed out may still return; zero for all others.
-    pub(crate) fn gc_hold_ms(&self, origin: Origin) -> u64 {
-        let age = self.uptime.uptime();
-        let remaining = |until: &Uptime| {
-            u64::try_from(until.since(age).as_millis())
-                .unwrap_or(u64::MAX)
-                .max(1)
-        };
-        self.origin_gc.holds.get(&origin).map_or(0, remaining)
-    }
-
-    /// Removes expired holds.
-    pub(crate) fn expire_gc_holds(&mut self) {
-        let age = self.uptime.uptime();
-        let gc = &mut self.origin_gc;
-        gc.holds.retain(|_, until| *until > age);
-        gc.released.retain(|_, until| *until > age);
-        gc.names.retain(|origin, _| gc.holds.contains_key(origin));
-    }
-
-    /// Forgets origins of which no node holds anything.
+    /// Forgets the origins that all nodes have retired.
     pub(crate) fn forget_origins(&mut self, now: WallMs) {
         // A node that is not ready has not contacted all others, and a snapshot may bring entries
         // of any origin.
@@ -174,7 +68,9 @@ impl State {
             peers.values().any(|peer| peer.vector.contains_key(&origin))
         });
         self.release_dormant();
-        if self.is_gc_held() || self.closed || !self.absent_persistent_nodes().is_empty() {
+        self.track_recent_origins();
+        // Of two groups of persistent nodes that run separately, at most one may forget origins.
+        if self.closed || !self.absent_persistent_nodes().is_empty() && self.leader().is_none() {
             return;
         }
         // Such a node may lack a removal, and takes no part in the agreement.
@@ -191,7 +87,7 @@ impl State {
     }
 
     fn begin_gc_batch(&mut self, now: WallMs) {
-        let retired = |ix: &OriginIx| self.is_retired(*ix);
+        let retired = |ix: &OriginIx| self.can_forget(*ix);
         let name = |ix: OriginIx| self.origins.name(ix);
         let origins: Vec<Origin> = self
             .origins
@@ -203,9 +99,12 @@ impl State {
         if origins.is_empty() {
             return;
         }
-        if self.has_persistence() {
-            let witness = encoding::op::witness(self.atomic.calls.announced_through);
-            self.replica.commit(now, witness);
+        let has_entries = |origin: &Origin| {
+            let ix = self.origins.find(*origin);
+            ix.is_some_and(|ix| self.keyspace.references(ix))
+        };
+        if self.has_persistence() || self.origins.has_dormant() || origins.iter().any(has_entries) {
+            self.write_witness(now);
         }
         for ix in self.origins.indices() {
             self.replica.origins.get_mut(ix).log.close_segment();
@@ -215,6 +114,18 @@ impl State {
             vector: self.origins.vector(),
             barrier: None,
         });
+    }
+
+    fn write_witness(&mut self, now: WallMs) {
+        let witness = encoding::op::witness(self.atomic.calls.announced_through);
+        self.replica.commit(now, witness);
+    }
+
+    /// Uses up the sequence number 1, because no counter can be folded into an increment with it.
+    pub(crate) fn prepare_for_folding(&mut self) {
+        if self.last_seq() == 0 && self.origins.has_dormant() {
+            self.write_witness(self.uptime.last_round_at());
+        }
     }
 
     /// Whether any log still holds operations that `vector` covers.
@@ -231,7 +142,7 @@ impl State {
         batch
             .origins
             .retain(|origin| self.is_retired_by_all(*origin));
-        if self.has_persistence() && !batch.origins.is_empty() {
+        if !batch.origins.is_empty() {
             let of_peers = || {
                 self.peers
                     .values()
@@ -259,7 +170,7 @@ impl State {
         let seq = self.origins.applied(origin);
         self.origins
             .find(origin)
-            .is_some_and(|ix| self.is_retired(ix))
+            .is_some_and(|ix| self.can_forget(ix))
             && self
                 .peers
                 .values()
@@ -269,9 +180,6 @@ impl State {
     /// Forgets origins that a snapshot or the data file lists as forgotten, if only shared entries
     /// of them remain here.
     pub(crate) fn apply_forgotten(&mut self, forgotten: &[(Origin, u64)]) {
-        if !self.has_persistence() {
-            return;
-        }
         let before = self.origins.len();
         for (origin, seq) in forgotten {
             let Some(ix) = self
@@ -315,13 +223,35 @@ impl State {
         self.replica.origins.release(|ix| keyspace.references(ix));
     }
 
-    /// Whether an origin is Gone and nothing from it is held, apart from entries that may remain.
+    /// Whether an origin is retired, and no absent persistent node can have missed its end.
+    fn can_forget(&self, ix: OriginIx) -> bool {
+        self.is_retired(ix)
+            && (!self.is_recent_origin(self.origins.name(ix))
+                || self.absent_persistent_nodes().is_empty())
+    }
+
+    /// Whether an origin is Gone and not held, and only its shared entries remain. A held origin is
+    /// not reported as retired either, so that peers unaware of the hold do not forget it.
     fn is_retired(&self, ix: OriginIx) -> bool {
         self.origins.status(ix) == OriginStatus::Gone
             && self.origins.get(ix).log.first().is_none()
-            && (!self.keyspace.references(ix) || self.has_persistence())
             && !self.pending_purge.contains(&ix)
             && self.is_origin_idle(ix)
+            && !self.is_origin_held(ix)
+    }
+
+    fn is_origin_held(&self, ix: OriginIx) -> bool {
+        let OriginState {
+            origin, applied, ..
+        } = *self.origins.get(ix);
+        let is_awaited = |peer: &Peer| !peer.up && !peer.has_retired(origin, applied);
+        // A counter must not be folded while the forgotten node may be incrementing it. A persistent
+        // cluster stores the time of `FORGET` for that.
+        let must_not_fold = self.may_forgotten_node_return()
+            && self.keyspace.references(ix)
+            && !self.has_persistence();
+        self.peers.values().any(is_awaited)
+            || (self.may_absent_node_return() || must_not_fold) && self.is_recent_origin(origin)
     }
 
     /// Whether an origin has no ephemeral entries and no pending operations here.
@@ -343,9 +273,7 @@ impl State {
         let mut known = KnownVersions::default();
         for (ix, state) in self.origins.written() {
             let element = (state.origin, state.applied);
-            // Report nothing as retired during a hold, so that peers unaware of the hold do not
-            // forget either.
-            if !self.is_gc_held() && self.is_retired(ix) {
+            if self.is_retired(ix) {
                 known.retired.push(element);
             } else {
                 known.vector.push(element);

@@ -230,6 +230,7 @@ impl State {
             self.pubsub.handle_ready(&self.peers);
             self.warn_if_still_lagging();
             self.start_persistence();
+            self.prepare_for_folding();
             self.announce_readiness();
         }
     }

@@ -128,6 +128,8 @@ impl State {
                 up,
                 absent,
             } => {
+                self.inherit_recent_origins(&gone);
+                let gone = gone.iter().map(|it| (it.origin, it.held_ms)).collect();
                 self.handle_gone_list(gone, now);
                 self.handle_hello(from, &known, ready.then_some((up, absent)), now);
             }
@@ -246,7 +248,11 @@ impl State {
             Frame::Slow(cause) => self.handle_slow(from, cause),
             Frame::Restored { at } => self.handle_restored(at),
             // A node that is Up here is not removed, whatever another node believes about it.
-            Frame::Forget { node } => drop(self.forget_node(&node)),
+            Frame::Forget { node } => {
+                // This node may already have removed it, or never have known it.
+                self.record_forget();
+                let _ = self.forget_node(&node);
+            }
             // These have trailing data and are handled by the caller.
             Frame::Ops { .. }
             | Frame::Interest { .. }

@@ -6,12 +6,13 @@
 //! A Gone origin cannot acknowledge anything, and any absent node may hold its last increments, so
 //! its tombstones are kept until all nodes have caught up.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crdts::VClock;
 use headcount_cluster::Origin;
 use headcount_cluster::primitives::knobs::Knob;
 
+use crate::format::dot::OriginIx;
 use crate::format::wire::KnownVersions;
 use crate::protocol::peers::Peer;
 use crate::protocol::{State, StateEvent};
@@ -59,9 +60,15 @@ impl State {
     }
 
     fn drop_obsolete_tombstones(&mut self) {
-        let awaits_absent_node =
-            self.is_gc_held() || self.has_unknown_nodes() || self.disk.awaits_files;
+        let awaits_any = self.peers.has_unknown_authors(&self.replica) || self.disk.awaits_files;
+        let has_timeouts = self.may_absent_node_return();
         let origins = &self.replica.origins;
+        // A node that has timed out can hold unknown increments only of a recent origin.
+        let held: BTreeSet<OriginIx> = origins
+            .iter()
+            .filter(|(_, it)| has_timeouts && self.is_recent_origin(it.origin))
+            .map(|(ix, _)| ix)
+            .collect();
         let peers = &self.peers;
         self.replica.keyspace.tombstones.collect_garbage(
             || origins.vector(),
@@ -75,7 +82,8 @@ impl State {
                 }
                 let has_later_increments =
                     |peer: &Peer| peer.vector.get(&origin).is_some_and(|seq| *seq > applied);
-                !awaits_absent_node
+                !awaits_any
+                    && !held.contains(&ix)
                     && peers
                         .values()
                         .all(|peer| peer.covers(&barrier.vector) && !has_later_increments(peer))

@@ -10,8 +10,8 @@
 //! observed all dormant entries leaves nothing behind.
 //!
 //! Two nodes may fold concurrently. Each folds a prefix of the same sequence of entries, so one
-//! fold contains the other and both orders give the same result. `docs/internals/disk.md` explains
-//! each condition.
+//! fold contains the other and both orders give the same result. `docs/internals/replication.md`
+//! explains each condition.
 
 use headcount_cluster::WallMs;
 use headcount_cluster::primitives::knobs::Knob;

@@ -6,9 +6,9 @@
 //! an operation that observed another origin's entry is buffered until the operation that wrote the
 //! entry has been applied ([`op_buffer`]), so that a removal cannot overtake what it removes.
 //!
-//! An origin that is Gone and has no data left on any node is *forgotten*: its index is reused, and
-//! only its sequence number is retained for a while ([`forgotten`]). With persistence, entries
-//! outlive thousands of origins, so an origin is forgotten even though it still has entries. It is
+//! An origin that is Gone and whose operations all nodes have is *forgotten*: its index is reused, and
+//! only its sequence number is retained for a while ([`forgotten`]). Shared entries can
+//! outlive thousands of origins, so an origin is forgotten even though it still has some. It is
 //! then *dormant*: it keeps its index, but appears in no version vector.
 
 mod forgotten;

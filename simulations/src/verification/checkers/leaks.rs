@@ -1,5 +1,5 @@
 //! G8, no leaks: an idle cluster has no open calls, unacknowledged writes, operation log, topics
-//! without subscribers, keys invisible to readers, or dead origins without entries.
+//! without subscribers, keys invisible to readers, or dead origins.
 //!
 //! A cluster is idle once it has been connected and has written nothing for [`QUIET_ROUNDS`] gossip
 //! rounds plus [`SETTLE_MS`], after clients cancelled their pending requests halfway through the
@@ -186,7 +186,7 @@ fn is_refused_when_calm(history: &History) -> bool {
     })
 }
 
-/// Checks that dead origins without entries have been dropped from all vectors.
+/// Checks that dead origins have been dropped from all vectors.
 fn check_dead_origins(history: &History, last: &Sample, verdict: &mut Verdict) {
     let since = last.at.saturating_sub(
         SETTLE_MS + (QUIET_ROUNDS + FORGETTING_ROUNDS) * history.plan.settings.gossip_ms,
@@ -227,22 +227,17 @@ fn check_dead_origins(history: &History, last: &Sample, verdict: &mut Verdict) {
         .running()
         .map(|(_, observed)| observed.origin)
         .collect();
-    let authors: BTreeSet<Origin> = last
-        .running()
-        .flat_map(|(_, observed)| &observed.authors)
-        .copied()
-        .collect();
     for (node, observed) in last.running() {
         let dead = history
             .processes
             .iter()
             .map(|process| process.origin)
-            .filter(|origin| !runs.contains(origin) && !authors.contains(origin));
+            .filter(|origin| !runs.contains(origin));
         for origin in dead {
             verdict.check(!observed.vector.contains_key(&origin), last.at, || {
                 format!(
-                    "n{node} ({}) still tracks {origin}, which is dead and has had no entries \
-                     since {since} ms",
+                    "n{node} ({}) still tracks {origin}, which is dead, although the cluster has \
+                     been idle since {since} ms",
                     observed.origin
                 )
             });

@@ -214,7 +214,7 @@ impl<'a> Runner<'a> {
 
     fn sample_all_keys(&mut self) {
         // Reuse nothing from the previous sample.
-        self.sample_with(|probe, keys, _| sampling::sample_node_fully(probe, keys));
+        self.sample_with(|probe, keys, _| sampling::sample_node(probe, &keys.all, None));
     }
 
     fn sample_with(

@@ -131,7 +131,6 @@ pub(super) fn sample_node(
         forgotten: forgotten(state),
         held: state.is_gc_held(),
         expects_strangers: state.has_unknown_nodes(),
-        authors: BTreeSet::new(),
         stats: stats(state),
         dropped_for: state
             .messages_dropped_for_peers()
@@ -150,15 +149,6 @@ fn stats(state: &State) -> Stats {
         .exists(&[PERSISTENT_NODES_KEY, IDENTITY_KEY], WallMs(0))
         .unwrap_or(0);
     counts
-}
-
-/// Samples a node at the end of a run, with all keys and the authors of its entries.
-pub(super) fn sample_node_fully(probe: &NodeProbe, keys: &PlanKeys) -> NodeSample {
-    let authors = probe.presence.shared().read(|state, _| state.authors());
-    NodeSample {
-        authors,
-        ..sample_node(probe, &keys.all, None)
-    }
 }
 
 /// A hash of the node's entries. Computing it visits every entry, so the previous hash is reused if

@@ -198,7 +198,7 @@ pub fn growth(title: &str, notes: &[String], series: &[(&str, Vec<(f64, f64)>)])
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeMap;
     use std::time::Duration;
 
     use headcount::membership::Origin;
@@ -281,7 +281,6 @@ mod tests {
             forgotten: BTreeMap::new(),
             held: false,
             expects_strangers: false,
-            authors: BTreeSet::new(),
             stats: Stats::default(),
             dropped_for: BTreeMap::new(),
             dropped_of: BTreeMap::new(),

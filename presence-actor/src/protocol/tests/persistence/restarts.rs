@@ -5,7 +5,7 @@ use super::cluster::PersistentCluster;
 use crate::format::dot::Owner;
 use crate::protocol::tests::world::member;
 use crate::types::batch_sizes::BatchSizes;
-use crate::types::limits::Limits;
+use crate::types::limits::{Limits, TOMBSTONE_RETENTION};
 
 /// A counter of 111, by two dormant origins of 100 and 11, which the next increment folds.
 fn with_foldable_counter(limits: &Limits) -> PersistentCluster {
@@ -146,6 +146,40 @@ fn nodes_that_run_alone_in_turn_count_nothing_twice_even_after_forget() {
         cluster.settle();
         assert_eq!(cluster.get_on_all("k").unwrap(), "9111");
     }
+}
+
+#[test]
+fn origins_level_off_while_a_lost_file_is_missing_and_it_can_still_return() {
+    let mut cluster = PersistentCluster::with_limits(3, &Limits::default(), BatchSizes::default());
+    cluster.incrby(2, "k", 100);
+    cluster.sadd(2, "players", "alice");
+    cluster.run_rounds(5);
+    cluster.isolate(2);
+    cluster.incrby(2, "k", 10);
+    cluster.persist_all();
+    cluster.crash(2);
+    (0..2).for_each(|node| cluster.mark_gone_at(node, 2));
+    cluster.run_rounds(5);
+    cluster.srem(0, "players", "alice");
+    for _ in 0..5 {
+        cluster.incrby(1, "k", 1);
+        cluster.redeploy(1);
+    }
+    assert!(cluster.nodes[0].is_missing_files());
+    assert!(cluster.nodes[0].stats().origins >= 8);
+    for _ in 0..2 {
+        for node in [0, 1] {
+            let uptime = &mut cluster.nodes[node].replica.uptime;
+            uptime.advance(TOMBSTONE_RETENTION);
+        }
+        cluster.run_rounds(100);
+    }
+    assert!(cluster.nodes[0].stats().origins <= 3);
+    cluster.incrby(1, "k", 1);
+    cluster.start(2);
+    cluster.settle();
+    assert_eq!(cluster.get_on_all("k").unwrap(), "116");
+    assert!(cluster.smembers_on_all("players").is_empty());
 }
 
 #[test]

@@ -165,23 +165,111 @@ fn has_forgotten(world: &World, node: usize, dead: Origin) -> bool {
 }
 
 #[test]
-fn an_origin_is_forgotten_only_when_its_last_entry_is_removed() {
+fn an_origin_is_forgotten_while_its_shared_entries_remain() {
     let (mut world, dead) = with_one_dead(&Limits::default());
-    world.run_rounds(FORGET_ROUNDS);
-    assert_eq!(origin_counts(&world), [4; 3], "it still has entries");
-    world.srem(0, "lobby", "added by the dead");
-    world.run_rounds(FORGET_ROUNDS);
-    assert_eq!(origin_counts(&world), [4; 3], "it has a contribution");
-    world.del(1, "count");
     world.run_rounds(FORGET_ROUNDS);
     assert_eq!(origin_counts(&world), [3; 3]);
     assert!((0..3).all(|node| has_forgotten(&world, node, dead)));
+    world.add(member(3, 1), Limits::default());
+    world.settle();
+    assert_eq!(
+        world.smembers_on_all("lobby"),
+        ["added by the dead", "stays"]
+    );
+    assert_eq!(world.get_on_all("count").unwrap(), "5");
+    world.srem(0, "lobby", "added by the dead");
+    world.del(1, "count");
+    world.run_rounds(FORGET_ROUNDS);
     assert_eq!(world.smembers_on_all("lobby"), ["stays"]);
+    assert!(world.nodes.iter().all(|it| !it.origins.has_dormant()));
     assert!(
         !world.nodes[0].origins.may_hide_entries(),
         "the dead origin no longer slows down reads"
     );
     world.check_invariants();
+}
+
+fn contribution_count(world: &World, node: usize) -> usize {
+    let counter = world.nodes[node].keyspace.keys.get(b"count").unwrap();
+    counter.register(None).unwrap().entries.iter().count()
+}
+
+#[test]
+fn a_lasting_counter_keeps_neither_origins_nor_contributions() {
+    let mut world = World::new(3);
+    for restart in 0..30 {
+        world.restart(restart % 3);
+        world.settle();
+        world.incrby(restart % 3, "count", 1);
+        world.run_rounds(FORGET_ROUNDS);
+    }
+    assert_eq!(world.get_on_all("count").unwrap(), "30");
+    assert_eq!(origin_counts(&world), [3; 3]);
+    assert!(contribution_count(&world, 0) <= 5);
+    world.check_invariants();
+}
+
+/// Each hold begins before the previous one ends, and no node runs for a whole day.
+#[test]
+fn origins_level_off_although_a_machine_is_lost_every_day() {
+    let mut world = World::new(3);
+    let mut sizes = Vec::new();
+    for period in 1..=12 {
+        let lost = vec![(Origin(period), TOMBSTONE_RETENTION.as_millis() as u64)];
+        let frame = wire::encode(&Frame::Gone {
+            gone: lost,
+            reason: GoneReason::GraceOver,
+        });
+        let (from, now) = (world.origin(1), world.now);
+        world.nodes[0]
+            .handle_frame(from, &frame.into(), now)
+            .unwrap();
+        for node in [1, 2, 0] {
+            world.restart(node);
+            world.settle();
+            world.incrby(node, "count", 1);
+            world.flush();
+        }
+        world.run_for(TOMBSTONE_RETENTION * 3 / 4);
+        assert!(world.nodes.iter().all(State::is_gc_held));
+        sizes.push([
+            longest_vector(&world),
+            contribution_count(&world, 0),
+            world.nodes[0].keyspace.tombstones.len(),
+        ]);
+    }
+    assert_eq!(world.get_on_all("count").unwrap(), "36");
+    assert!(sizes[6..].iter().flatten().all(|it| *it <= 12), "{sizes:?}");
+    world.check_invariants();
+}
+
+#[test]
+fn a_forgotten_node_that_was_only_cut_off_counts_nothing_twice() {
+    let mut world = World::new(3);
+    world.incrby(2, "count", 100);
+    world.flush();
+    world.incrby(1, "count", 10);
+    world.settle();
+    world.mark_down(2);
+    world.incrby(2, "count", 1);
+    world.nodes[0].forget_node(&member(2, 1).node).unwrap();
+    for node in [0, 1] {
+        let now = world.now;
+        world.nodes[node].handle_member_gone(&member(2, 1), GoneReason::Forgotten, now);
+    }
+    world.flush();
+    for _ in 0..2 {
+        world.restart_with_peers(1, &[0]);
+        world.run_rounds(2 * FORGET_ROUNDS);
+        world.incrby(1, "count", 1_000);
+        world.run_rounds(FORGET_ROUNDS);
+    }
+    let now = world.now;
+    world.nodes[2].handle_member_gone(&member(1, 1), GoneReason::Superseded, now);
+    world.reincarnate(2);
+    (0..2).for_each(|other| world.introduce(2, other));
+    world.settle();
+    assert_eq!(world.get_on_all("count").unwrap(), "2111");
 }
 
 /// Replaying node 0's log would give the joiner the entry, but no node could send it the removal.
@@ -897,7 +985,7 @@ fn a_graceful_leave_does_not_extend_a_hold() {
     let minutes_left = |world: &World, node: usize| {
         let gone = world.nodes[node].gone_and_held();
         gone.into_iter()
-            .map(|(_, held_ms)| held_ms / 60_000)
+            .map(|it| it.held_ms / 60_000)
             .max()
             .unwrap_or(0)
     };

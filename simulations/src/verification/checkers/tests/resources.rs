@@ -135,7 +135,7 @@ fn exceeding_a_limit_on_pending_work_or_memory_is_a_violation() {
 
 #[test]
 #[ignore = "slow"]
-fn an_idle_cluster_must_forget_dead_origins_without_entries() {
+fn an_idle_cluster_must_forget_dead_origins() {
     let check = leaks::check;
     let dead = real_history()
         .processes
@@ -149,27 +149,14 @@ fn an_idle_cluster_must_forget_dead_origins_without_entries() {
     };
     let mut history = real_history();
     for node in 0..3 {
-        let last = final_node_mut(&mut history, node);
-        last.held = false;
-        last.authors.clear();
+        final_node_mut(&mut history, node).held = false;
     }
     assert!(check(&history).is_kept(), "the hold has only just ended");
-    assert_rejects(check, "which is dead and has had no entries", |history| {
-        release(history);
-        (0..3).for_each(|node| final_node_mut(history, node).authors.clear());
-    });
+    assert_rejects(check, "which is dead, although", release);
     let mut history = real_history();
     release(&mut history);
-    final_node_mut(&mut history, 1).authors.insert(dead);
-    assert!(
-        check(&history).is_kept(),
-        "an origin with entries is kept: {:?}",
-        check(&history)
-    );
     // A node keeps records of removals for the nodes that were absent when it joined, and keeps
     // their authors.
-    (0..3).for_each(|node| final_node_mut(&mut history, node).authors.clear());
-    assert!(!check(&history).is_kept());
     final_node_mut(&mut history, 0).expects_strangers = true;
     assert!(
         check(&history).is_kept(),
