@@ -97,6 +97,8 @@ export interface NodeOptions {
     rootCertificates?: Path;
     clientCertificate?: Path;
     clientKey?: Path;
+    /** The name that the server's certificate must list, if it differs from the host. */
+    tlsServerName?: string;
     keyPrefix?: string;
     /** How long a server can be unresponsive before its players are away or removed. Default 10 s. */
     lease?: Time;

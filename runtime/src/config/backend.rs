@@ -210,6 +210,7 @@ impl Config {
             .command_timeout(redis.command_timeout);
         options = redis.user.iter().fold(options, RedisBuilder::user);
         options = redis.password.iter().fold(options, RedisBuilder::password);
+        options = (redis.tls_server_name.iter()).fold(options, RedisBuilder::tls_server_name);
         if let Some(database) = redis.database {
             options = options.database(i64::from(database));
         }

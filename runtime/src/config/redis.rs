@@ -47,6 +47,8 @@ pub struct RedisConfig {
     /// A PEM file with root certificates for verifying the server, in addition to those of the
     /// system.
     pub root_certificates: Option<String>,
+    /// The name that the server's certificate must list, if it differs from the host.
+    pub tls_server_name: Option<String>,
     /// A PEM file with the certificate chain that this node presents. It needs `client_key`.
     pub client_certificate: Option<String>,
     /// A PEM file with the private key of that certificate.
@@ -75,6 +77,7 @@ impl Default for RedisConfig {
             connect_timeout: Duration::from_secs(5),
             command_timeout: Duration::from_secs(2),
             root_certificates: None,
+            tls_server_name: None,
             client_certificate: None,
             client_key: None,
             sentinels: Vec::new(),
@@ -111,6 +114,10 @@ impl fmt::Debug for RedisConfig {
             .field("connect_timeout", &self.connect_timeout)
             .field("command_timeout", &self.command_timeout)
             .field("root_certificates", &file(&self.root_certificates))
+            .field(
+                "tls_server_name",
+                &self.tls_server_name.as_deref().map(hide_passwords),
+            )
             .field("client_certificate", &file(&self.client_certificate))
             .field("client_key", &file(&self.client_key))
             .field(

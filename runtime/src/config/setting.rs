@@ -250,6 +250,10 @@ pub(super) const SETTINGS: &[Setting] = &[
         field: Field::OptionalText(|c| &mut c.redis.root_certificates),
     },
     Setting {
+        key: "redis.tls_server_name",
+        field: Field::OptionalText(|c| &mut c.redis.tls_server_name),
+    },
+    Setting {
         key: "redis.client_certificate",
         field: Field::OptionalText(|c| &mut c.redis.client_certificate),
     },

@@ -55,7 +55,7 @@ async fn no_connection_error_shows_a_password() {
 #[test]
 fn no_setting_shows_a_password() {
     let keys = "backend redis.host redis.port redis.unix_socket redis.database redis.tls \
-                redis.sentinels redis.root_certificates";
+                redis.sentinels redis.root_certificates redis.tls_server_name";
     for address in with_passwords() {
         for key in keys.split(' ') {
             for value in [format!("{address:?}"), format!("[{address:?}]")] {

@@ -31,6 +31,23 @@ async fn concurrent_calls_send_the_text_of_their_script_once() {
     assert_eq!(presence.get("calls").await, Ok(Some("600".into())));
 }
 
+/// Valkey and Redis 7.4 keep only 500 of the scripts that they know from `EVAL`.
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn the_scripts_of_other_programs_evict_none_of_ours() {
+    let server = Server::start().await;
+    let presence = server.options().connect().await.unwrap();
+    presence.set("level", 1).await.unwrap();
+    for number in 0..600 {
+        server
+            .other(&["EVAL", &format!("return {number}"), "0"])
+            .await;
+    }
+    server.other(&["CONFIG", "RESETSTAT"]).await;
+    presence.set("level", 2).await.unwrap();
+    assert_eq!(server.call_count("eval").await, 0);
+}
+
 #[macro_harness::needs_redis]
 #[tokio::test]
 async fn writes_that_find_the_lease_lost_share_a_heartbeat() {

@@ -89,6 +89,37 @@ async fn a_client_for_publishing_follows_a_failover_although_its_first_attempt_f
     assert!(gaps_before(&mut chat, "after").await > 0);
 }
 
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_node_leaves_a_demoted_primary_that_has_no_link_to_the_new_one() {
+    let old = Server::start_with(&["--replica-serve-stale-data", "no"]).await;
+    let new = Server::start_with(&["--rename-command", "PSYNC", ""]).await;
+    new.other(&["ACL", "SETUSER", "default", "-sync"]).await;
+    let proxy = Proxy::start(&old).await;
+    let presence = proxy.options().connect().await.unwrap();
+
+    proxy.redirect_to(&new);
+    let port = new.port.to_string();
+    old.other(&["REPLICAOF", "127.0.0.1", &port]).await;
+    let refused = presence.get("level").await.unwrap_err();
+    assert!(refused.to_string().contains("MASTERDOWN"), "{refused}");
+    until("it follows", async || presence.get("level").await.is_ok()).await;
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_reconnection_does_not_search_all_channels() {
+    let server = Server::start().await;
+    let _presence = server.presence("a").await;
+    server.other(&["CONFIG", "RESETSTAT"]).await;
+    server.other(&["CLIENT", "KILL", "TYPE", "normal"]).await;
+    until("it compares its connections", async || {
+        server.info("commandstats").await.contains("cmdstat_pubsub")
+    })
+    .await;
+    assert_eq!(server.call_count("pubsub|channels").await, 0);
+}
+
 /// A primary, its replica and three Sentinels that all know each other.
 async fn start_sentinels() -> (Server, Server, Vec<Server>, RedisBuilder) {
     let primary = Server::start_with(&FAST_SYNC).await;

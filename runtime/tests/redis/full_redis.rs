@@ -1,8 +1,10 @@
 //! A Redis that has reached its `maxmemory` still renews leases and removes entries.
 
-use headcount::Presence as _;
+use headcount::{Event, Presence as _};
 
-use crate::redis_server::{SHORT_LEASE, Server, until};
+use crate::failover::gaps_before;
+use crate::proxy::Proxy;
+use crate::redis_server::{SHORT_LEASE, Server, next, until};
 
 const LOBBY: &str = "headcount:presence:lobby";
 
@@ -77,4 +79,35 @@ async fn a_node_that_cannot_restore_its_entries_still_sweeps() {
         players.keys().eq(["alice"])
     })
     .await;
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_refused_subscription_harms_no_other_and_is_renewed_when_there_is_room() {
+    let server = Server::start().await;
+    let proxy = Proxy::start(&server).await;
+    let presence = proxy.options().connect().await.unwrap();
+    let mut chat = presence.subscribe("chat").await.unwrap();
+    let mut news = presence.subscribe("news").await.unwrap();
+    set_maxmemory(&server, "1").await;
+    proxy.set_subscribe_needs_memory(true);
+
+    let refused = presence.subscribe("room").await.unwrap_err();
+    assert!(refused.to_string().contains("maxmemory"), "{refused}");
+    server.other(&["PUBLISH", "chat", "first"]).await;
+    assert_eq!(gaps_before(&mut chat, "first").await, 0);
+    proxy.options().connect().await.unwrap();
+
+    server.other(&["CLIENT", "KILL", "TYPE", "pubsub"]).await;
+    for subscription in [&mut chat, &mut news] {
+        assert_eq!(next(subscription).await, Some(Event::Gap { missed: None }));
+    }
+    proxy.set_subscribe_needs_memory(false);
+    for (topic, subscription) in [("chat", &mut chat), ("news", &mut news)] {
+        until("it has subscribed again", async || {
+            server.other(&["PUBLISH", topic, "second"]).await == redis::Value::Int(1)
+        })
+        .await;
+        assert!(gaps_before(subscription, "second").await > 0);
+    }
 }

@@ -191,13 +191,3 @@ async fn without_pubsub_channels_the_first_installation_still_keeps_out_another(
     assert_eq!(first.presence().incr("logins").await, Ok(1));
     assert_eq!(second.presence().incr("logins").await, Ok(2));
 }
-
-#[macro_harness::needs_redis]
-#[tokio::test]
-async fn a_user_without_channels_can_still_work_with_data() {
-    let (server, options) = Server::with_minimal_acl().await;
-    server
-        .other(&["ACL", "SETUSER", "headcount", "resetchannels"])
-        .await;
-    assert_eq!(options.connect().await.unwrap().incr("n").await, Ok(1));
-}

@@ -385,8 +385,8 @@ async fn lose_lease_reply(server: &Server, proxy: &Proxy) -> (RedisPresence, Str
         .await
         .unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
-    proxy.cut_at("call('HSET', NAMES, name, origin)");
-    server.other(&["SCRIPT", "FLUSH"]).await; // so that the script is sent in full
+    // Only the script that acquires a lease has the node's name.
+    proxy.cut_at("\r\n$1\r\na\r\n");
     server.other(&["FLUSHALL"]).await;
     proxy.wait_for_cut().await;
     (a, origin_of_a(server).await)

@@ -29,6 +29,7 @@ type Rule = Arc<Mutex<Option<(&'static str, Gate)>>>;
 
 /// Forwards all traffic to and from Redis, unless a rule applies.
 pub(crate) struct Proxy {
+    denies_oom: Arc<AtomicBool>,
     pub(crate) port: u16,
     upstream_port: Arc<AtomicU16>,
     rule: Rule,
@@ -60,7 +61,9 @@ impl Proxy {
         );
         let refuses_next = Arc::new(AtomicBool::new(false));
         let is_down = watch::Sender::new(false);
+        let denies_oom = Arc::new(AtomicBool::new(false));
         let proxy = Self {
+            denies_oom: Arc::clone(&denies_oom),
             is_down: is_down.clone(),
             port,
             upstream_port,
@@ -92,6 +95,7 @@ impl Proxy {
                     gate.clone(),
                     idle.subscribe(),
                     released.subscribe(),
+                    Arc::clone(&denies_oom),
                 );
                 let replies = forward_replies(
                     upstream_read,
@@ -134,6 +138,11 @@ impl Proxy {
     /// While it is down, it closes every connection.
     pub(crate) fn set_down(&self, is_down: bool) {
         self.is_down.send_replace(is_down);
+    }
+
+    /// Makes a full Redis refuse `SUBSCRIBE`, as only some releases do, by sending `DECR` instead.
+    pub(crate) fn set_subscribe_needs_memory(&self, needs_memory: bool) {
+        self.denies_oom.store(needs_memory, Ordering::Relaxed);
     }
 
     /// The number of connections accepted so far.
@@ -185,6 +194,7 @@ async fn forward_requests(
     gate: watch::Sender<Gate>,
     mut idle: watch::Receiver<Duration>,
     mut released: watch::Receiver<bool>,
+    denies_oom: Arc<AtomicBool>,
 ) -> bool {
     let mut bytes = vec![0; 64 * 1024];
     loop {
@@ -208,7 +218,12 @@ async fn forward_requests(
         if *gate.borrow() == Gate::Abandoned {
             drop(released.wait_for(|released| *released).await);
         }
-        if to.write_all(&bytes[..length]).await.is_err() {
+        let mut request = bytes[..length].to_vec();
+        if has("SUBSCRIBE") && denies_oom.load(Ordering::Relaxed) {
+            let text = String::from_utf8(request).unwrap();
+            request = text.replace("$9\r\nSUBSCRIBE", "$4\r\nDECR").into();
+        }
+        if to.write_all(&request).await.is_err() {
             return false;
         }
     }

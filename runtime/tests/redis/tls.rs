@@ -122,6 +122,28 @@ async fn commands_messages_and_pops_go_over_tls() {
 
 #[macro_harness::needs_redis]
 #[tokio::test]
+async fn a_certificate_for_another_host_is_accepted_only_under_that_name() {
+    let name = "store-17.provider.test";
+    let generated = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+    let key = generated.signing_key.serialize_pem();
+    let tls = start_presenting(&generated.cert.pem(), &key, None).await;
+    let untrusting = builder().host("127.0.0.1", tls.port);
+    let options = (untrusting.clone()).root_certificates(tls.certificate.as_str());
+    for (options, advice) in [
+        (options.clone(), "`tls_server_name`"),
+        (options.clone().tls_server_name("other.test"), "other.test"),
+        (options.clone().tls_server_name("a:1"), "omit the port"),
+        (untrusting.tls_server_name(name), "no trusted CA"),
+    ] {
+        let error = options.connect().await.unwrap_err();
+        assert!(message(&error).contains(advice), "{error}");
+    }
+    let presence = options.tls_server_name(name).connect().await.unwrap();
+    presence.subscribe("chat").await.unwrap();
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
 async fn an_untrusted_certificate_or_a_tls_mismatch_is_rejected() {
     let tls = start_tls_server().await;
     let other = certificate().cert.pem();

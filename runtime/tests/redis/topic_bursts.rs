@@ -175,8 +175,14 @@ async fn the_last_call_for_a_topic_wins_while_earlier_ones_are_in_flight() {
 #[tokio::test]
 async fn a_refusal_affects_only_its_topic_and_ends_with_a_gap() {
     let (server, options) = Server::with_minimal_acl().await;
-    let allow =
-        |channels| server.other(&["ACL", "SETUSER", "headcount", "resetchannels", channels]);
+    let rules = [
+        "ACL",
+        "SETUSER",
+        "headcount",
+        "resetchannels",
+        "&?headcount:*",
+    ];
+    let allow = |channels| server.other(&[&rules[..], &[channels]].concat());
     allow("&*[02468]").await;
     let presence = options.connect().await.unwrap();
     let calls = (0..100).map(|number| presence.subscribe(number));

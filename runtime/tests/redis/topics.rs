@@ -143,6 +143,7 @@ async fn a_forbidden_topic_is_rejected_without_affecting_others() {
             "~*",
             "resetchannels",
             "&ok*",
+            "&?headcount:*",
             "+@all",
         ])
         .await;

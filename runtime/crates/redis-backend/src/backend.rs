@@ -302,7 +302,7 @@ impl Backend {
             generation: connection.generation,
         };
         if call_order::is_ordered() && call.claim_first_use(sender) {
-            return self.link.query_on(connection, &call.eval(sender)).await;
+            return self.upload_and_run(connection, call, sender).await;
         }
         let (uploads, by_hash) = (call.uploads(), call.evalsha(sender));
         for _ in 0..2 {
@@ -314,7 +314,19 @@ impl Backend {
                 break;
             }
         }
-        self.link.query_on(connection, &call.eval(sender)).await
+        self.upload_and_run(connection, call, sender).await
+    }
+
+    /// Redis evicts a script that it knows only from `EVAL`, after which later calls would overtake the
+    /// one that finds it missing. `EVAL` is still needed, because a full Redis refuses `SCRIPT LOAD`.
+    async fn upload_and_run(
+        &self,
+        connection: LinkConnection,
+        call: &ScriptCall,
+        sender: Sender,
+    ) -> Result<Value, RedisFault> {
+        let (load, eval) = (call.load(), call.eval(sender));
+        self.link.query_after(connection, &load, &eval).await
     }
 
     /// Runs a write script in its turn.

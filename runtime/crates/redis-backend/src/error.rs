@@ -61,9 +61,14 @@ impl RedisFault {
         matches!(self, Self::Rejected { code, detail } if code == "WRONGTYPE" || detail.contains("WRONGTYPE"))
     }
 
-    /// Whether the error came from a read-only replica.
-    pub(super) fn is_read_only(&self) -> bool {
-        self.has_code("READONLY")
+    /// Whether the error came from a replica, with or without a link to its primary.
+    pub(super) fn is_from_replica(&self) -> bool {
+        self.has_code("READONLY") || self.has_code("MASTERDOWN")
+    }
+
+    /// Whether the ACL denies a channel. A refusal of a command names that instead.
+    pub(super) fn is_channel_refusal(&self) -> bool {
+        matches!(self, Self::Rejected { code, detail } if code == "NOPERM" && detail.contains("channel"))
     }
 
     /// Whether Redis has not replied, so that only a retry can tell whether it accepts the command.
@@ -200,15 +205,13 @@ fn server_error(code: &str, detail: &str, description: &str) -> Error {
             "check the user and password, and the user's ACL permissions, whose keys and channels \
              must match `key_prefix`"
         }
-        "READONLY" => {
+        "READONLY" | "MASTERDOWN" => {
             "it is a replica; use the address of the primary. After a failover this node keeps \
              reconnecting until the address points to a primary"
         }
         "OOM" => "it has reached its maxmemory; deletions and reads still work",
         "MISCONF" => "it cannot save to its disk and rejects writes until it can; see its log",
-        "LOADING" | "BUSY" | "TRYAGAIN" | "MASTERDOWN" => {
-            "it is temporarily unavailable; try again later"
-        }
+        "LOADING" | "BUSY" | "TRYAGAIN" => "it is temporarily unavailable; try again later",
         _ => "the command was not executed",
     };
     backend_error(format!(

@@ -28,7 +28,7 @@ use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, dispatcher};
 
 use crate::backend::Backend;
-use crate::connections::reply;
+use crate::connections::{permissions, reply};
 use crate::error::{RedisFault, backend_error};
 use crate::topics::pubsub::escape_glob;
 
@@ -80,6 +80,9 @@ pub(crate) async fn claim_channels(backend: &Arc<Backend>, me: &Installation) ->
             Ok(Err(_)) => conflicts += 1,
             Err(RedisFault::Disconnected(_)) if !was_lost => was_lost = true,
             Err(fault) if fault.is_retryable() && Instant::now() < retry_until => {}
+            Err(fault) if fault.is_channel_refusal() => {
+                return Err(permissions::missing_channels(backend));
+            }
             Err(fault) => return Err(backend.error(fault)),
         }
         executor::sleep(RETRY_DELAY.mul_f64(2.0 * crate::random::<f64>())).await;
@@ -134,8 +137,11 @@ async fn search(backend: &Backend, me: &Installation) -> Result<Search, RedisFau
         .arg("CHANNELS")
         .arg([&escape_glob(&prefix)[..], b"*"].concat());
     let listed = backend.publishing_link().query(&command).await;
-    let Some(markers) = unless_refused(listed.and_then(reply::bulks))? else {
-        return Ok(Search::Refused);
+    let markers = match listed.and_then(reply::bulks) {
+        Err(fault) if fault.has_code("NOPERM") || fault.has_code("ERR") => {
+            return Ok(Search::Refused);
+        }
+        result => result?,
     };
     let other = (markers.iter())
         .filter_map(|it| Installation::decode(str::from_utf8(it.strip_prefix(&*prefix)?).ok()?))
@@ -148,7 +154,9 @@ async fn subscribe(backend: &Backend, topic: &[u8]) -> Result<(), RedisFault> {
     // The connection may still be opening.
     let limit = backend.timeouts.connect + backend.timeouts.command;
     match timeout(limit, confirmed).await {
-        Ok(Ok(result)) => unless_refused(result).map(drop),
+        // A node must be able to start and clean up a full Redis. The subscription follows later.
+        Ok(Ok(Err(fault))) if fault.has_code("OOM") => Ok(()),
+        Ok(Ok(result)) => unless_unknown(result).map(drop),
         Ok(Err(_)) | Err(_) => Err(backend.pubsub_fault()),
     }
 }
@@ -167,13 +175,13 @@ async fn announce(backend: &Backend, announcement: &Announcement) -> Result<usiz
         .arg(backend.prefixed(ANNOUNCEMENTS_TOPIC))
         .arg(announcement.encode());
     let published = backend.publishing_link().query(&command).await;
-    Ok(unless_refused(published.and_then(reply::count))?.unwrap_or(0))
+    Ok(unless_unknown(published.and_then(reply::count))?.unwrap_or(0))
 }
 
-/// A user who is denied a command or headcount's channels can still work with data.
-fn unless_refused<T>(result: Result<T, RedisFault>) -> Result<Option<T>, RedisFault> {
+/// A server without pub/sub can still store data.
+fn unless_unknown<T>(result: Result<T, RedisFault>) -> Result<Option<T>, RedisFault> {
     match result {
-        Err(fault) if fault.has_code("NOPERM") || fault.has_code("ERR") => Ok(None),
+        Err(fault) if fault.has_code("ERR") => Ok(None),
         result => result.map(Some),
     }
 }

@@ -148,7 +148,14 @@ impl RedisBuilder {
 
     /// Trusts these PEM root certificates in addition to the system's. Implies TLS.
     pub fn root_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        self.endpoint.tls_files.roots = Some(pem.into());
+        self.endpoint.tls_settings.roots = Some(pem.into());
+        self
+    }
+
+    /// Sets the name that the server's certificate must list, and that is sent with SNI, if it differs
+    /// from the host. It also applies to Sentinels. Implies TLS.
+    pub fn tls_server_name(mut self, name: impl Into<String>) -> Self {
+        self.endpoint.tls_settings.server_name = Some(name.into());
         self
     }
 
@@ -159,7 +166,7 @@ impl RedisBuilder {
         chain: impl Into<Vec<u8>>,
         key: impl Into<Vec<u8>>,
     ) -> Self {
-        self.endpoint.tls_files.identity = Some((chain.into(), key.into()));
+        self.endpoint.tls_settings.identity = Some((chain.into(), key.into()));
         self
     }
 

@@ -31,6 +31,7 @@ use super::scripts::Scripts;
 use crate::call_order::{self, CallOrder};
 use crate::clock::RedisClock;
 use crate::connections::command_connection::RedisLink;
+use crate::connections::permissions;
 use crate::connections::server_checks::check_server;
 use crate::installation::{self, Installation};
 use crate::linger::Lingering;
@@ -181,6 +182,7 @@ impl RedisPresence {
             limits,
         });
         installation::claim_channels(&backend, &installation).await?;
+        permissions::check_commands(&backend).await?;
         let lease_manager = LeaseManager::start(&backend, options.lease).await?;
         *backend.lease_task.lock() = Some(AbortOnDropHandle::new(executor::spawn(
             lease_manager.run(Arc::downgrade(&backend), requests),

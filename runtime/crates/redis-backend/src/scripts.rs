@@ -17,6 +17,8 @@
 //!   restart.
 //! - `connection:1:<id>`: the number of a process's latest connection, if it has reconnected.
 //!   Scripts from its earlier connections are refused.
+//! - `unannounced:1:<id>`: a flag that the ACL has refused a notification of that process, which its
+//!   next heartbeat removes
 //! - `lingering:1`: the sessions that are away, scored by their deadline; `lingering:1:<topic and player>`:
 //!   one player's
 //!
@@ -143,6 +145,13 @@ impl ScriptCall {
     /// Builds an `EVALSHA` command, which works once Redis has cached the script.
     pub(super) fn evalsha(&self, sender: Sender) -> Cmd {
         self.command("EVALSHA", self.script.hash.as_bytes(), sender)
+    }
+
+    /// Builds a `SCRIPT LOAD` command.
+    pub(super) fn load(&self) -> Cmd {
+        let mut command = redis::cmd("SCRIPT");
+        command.arg("LOAD").arg(self.script.text);
+        command
     }
 
     /// Builds an `EVAL` command with the full script.

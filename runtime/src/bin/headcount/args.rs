@@ -195,7 +195,7 @@ nodes, and leaves. It only reads from Redis. Keys keep their types and deadlines
 headcount nodes own in that Redis become shared data, so stop those nodes first.
 
 These settings of [redis] apply: `key_prefix` (only keys with this prefix are copied, and the prefix is removed), \
-`user`, `password`, `tls`, the certificates and `client_key`, `connect_timeout`, `command_timeout` (at least 30s) and `wait_for_redis`.
+`user`, `password`, `tls`, `tls_server_name`, the certificates and `client_key`, `connect_timeout`, `command_timeout` (at least 30s) and `wait_for_redis`.
 
 After an interruption, run the same import again: it skips complete keys and completes partial ones. It refuses a \
 key that has a different value in the cluster, unless --replace is given. The exit code is 0 if every key was \

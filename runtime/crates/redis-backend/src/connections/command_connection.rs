@@ -162,6 +162,21 @@ impl RedisLink {
         self.handle_result(link.generation, timeout_at(link.deadline, reply).await)
     }
 
+    /// Sends two commands together, and returns the reply to the second, whatever the first gets.
+    pub(crate) async fn query_after(
+        &self,
+        link: LinkConnection,
+        first: &Cmd,
+        second: &Cmd,
+    ) -> Result<Value, RedisFault> {
+        let mut connection = link.connection.clone();
+        let first = unconstrained(first.exec_async(&mut connection));
+        let second = self.query_on(link.clone(), second);
+        // Each is handed to the connection at its first poll.
+        let (_, reply) = futures::future::join(timeout_at(link.deadline, first), second).await;
+        reply
+    }
+
     /// Sends a pipeline and waits for its replies.
     pub(crate) async fn query_pipeline(
         &self,
@@ -193,7 +208,7 @@ impl RedisLink {
                     }
                     RedisFault::Rejected { .. } => {
                         *self.last_reply.lock() = Instant::now();
-                        if fault.is_read_only() {
+                        if fault.is_from_replica() {
                             self.report(LinkProblem::Replica(generation));
                         }
                     }

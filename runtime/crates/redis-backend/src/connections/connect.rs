@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::sentinel::{Address, Sentinels};
-use super::tls::{self, TlsFiles};
+use super::tls::{self, TlsSettings};
 
 /// TCP keepalive: the idle time, the probe interval, and the number of failed probes that close the
 /// connection. This detects, for example, a firewall that has dropped the connection's state.
@@ -58,7 +58,8 @@ pub(super) enum Role {
 #[derive(Clone)]
 enum DialMode {
     Plain,
-    Tls(TlsConnector),
+    /// With the name to verify, if that is not the host's.
+    Tls(TlsConnector, Option<ServerName<'static>>),
     Client(Box<Client>),
 }
 
@@ -66,7 +67,7 @@ impl std::fmt::Debug for DialMode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Plain => "Plain",
-            Self::Tls(_) => "Tls",
+            Self::Tls(..) => "Tls",
             Self::Client(_) => "Client",
         })
     }
@@ -149,11 +150,11 @@ impl Dialer {
     /// Creates a dialer for an address. `tls` applies only if the address asks for TLS.
     pub(crate) fn from_info(
         info: ConnectionInfo,
-        tls: &TlsFiles,
+        tls: &TlsSettings,
         timeout: Duration,
     ) -> Result<Self, String> {
         let mode = match info.addr() {
-            ConnectionAddr::TcpTls { .. } => DialMode::Tls(tls.connector()?),
+            ConnectionAddr::TcpTls { .. } => DialMode::Tls(tls.connector()?, tls.server_name()?),
             _ => DialMode::Plain,
         };
         Ok(Self {
@@ -251,8 +252,8 @@ impl Dialer {
             let opened = MultiplexedConnection::new_with_config(settings, stream, config).await;
             let (commands, driver) = opened.map_err(|error| match self.mode {
                 // With TLS 1.3, a server refuses a client only after the handshake.
-                DialMode::Tls(_) if error.is_io_error() => tls::refused_client(&error),
-                DialMode::Tls(_) | DialMode::Plain | DialMode::Client(_) => error,
+                DialMode::Tls(..) if error.is_io_error() => tls::refused_client(&error),
+                DialMode::Tls(..) | DialMode::Plain | DialMode::Client(_) => error,
             })?;
             Ok(Connection::new(commands, driver))
         })
@@ -266,7 +267,7 @@ impl Dialer {
         self.with_timeout(async {
             match &self.mode {
                 DialMode::Client(client) => client.get_async_pubsub().await,
-                DialMode::Plain | DialMode::Tls(_) => {
+                DialMode::Plain | DialMode::Tls(..) => {
                     let stream = self.open_stream(primary.as_ref()).await?;
                     PubSub::new(self.info.redis_settings(), stream).await
                 }
@@ -303,11 +304,13 @@ impl Dialer {
         };
         let stream = TcpStream::connect((host.as_str(), port)).await?;
         configure_socket(&stream)?;
-        let DialMode::Tls(connector) = &self.mode else {
+        let DialMode::Tls(connector, name) = &self.mode else {
             return Ok(Box::new(stream));
         };
-        let name = ServerName::try_from(host.clone())
-            .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
+        let name = (name
+            .clone()
+            .map_or_else(|| ServerName::try_from(host.clone()), Ok))
+        .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
         Ok(Box::new(connector.connect(name, stream).await?))
     }
 }

@@ -11,7 +11,7 @@ use redis::{ConnectionAddr, ConnectionInfo, RedisConnectionInfo};
 
 use super::connect::Dialer;
 use super::sentinel::Sentinels;
-use super::tls::TlsFiles;
+use super::tls::TlsSettings;
 use super::url::{RedisUrl, ServerKind, is_host};
 use crate::error::backend_error;
 
@@ -30,7 +30,7 @@ pub(crate) struct Endpoint {
     pub(crate) password: Option<String>,
     pub(crate) database: Option<i64>,
     pub(crate) tls: Option<bool>,
-    pub(crate) tls_files: TlsFiles,
+    pub(crate) tls_settings: TlsSettings,
     /// The primary's name, and the Sentinels' addresses.
     pub(crate) sentinel: Option<(String, Vec<String>)>,
 }
@@ -75,7 +75,7 @@ impl Endpoint {
     }
 
     fn dialer_for(&self, info: ConnectionInfo, timeout: Duration) -> Result<Dialer, Error> {
-        Dialer::from_info(info, &self.tls_files, timeout)
+        Dialer::from_info(info, &self.tls_settings, timeout)
             .map_err(|error| backend_error(format!("its TLS settings cannot be used: {error}")))
     }
 
@@ -91,11 +91,11 @@ impl Endpoint {
 
     fn address(&self, in_url: &ConnectionAddr) -> Result<ConnectionAddr, &'static str> {
         let has_tls = self.tls == Some(true)
-            || self.tls_files != TlsFiles::default()
+            || self.tls_settings != TlsSettings::default()
             || matches!(in_url, ConnectionAddr::TcpTls { .. });
         if has_tls && self.tls == Some(false) {
             return Err(
-                "`tls` is false, but a rediss:// URL or a certificate asks for TLS; remove one of them",
+                "`tls` is false, but a rediss:// URL, a certificate or `tls_server_name` asks for TLS; remove one of them",
             );
         }
         let tcp = |host: &str, port| {

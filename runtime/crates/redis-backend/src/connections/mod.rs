@@ -4,6 +4,7 @@ pub(crate) mod bulk;
 pub(crate) mod command_connection;
 pub(crate) mod connect;
 pub(crate) mod endpoint;
+pub(crate) mod permissions;
 pub(crate) mod reply;
 pub(crate) mod sentinel;
 pub(crate) mod server_checks;

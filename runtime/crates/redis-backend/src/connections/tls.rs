@@ -9,7 +9,7 @@ use std::sync::Arc;
 use redis::RedisError;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
@@ -18,16 +18,26 @@ use crate::error::{explained, io_cause};
 
 const SUPPORTED_KEYS: &str = "RSA with 2048 bits or more, ECDSA with P-256 or P-384, or Ed25519";
 
-/// Certificates and keys for TLS, in PEM format.
+/// The settings for TLS. Certificates and keys are in PEM format.
 #[derive(Clone, Default, PartialEq)]
-pub(crate) struct TlsFiles {
+pub(crate) struct TlsSettings {
     /// Trusted in addition to the system's roots.
     pub(crate) roots: Option<Vec<u8>>,
     /// The client's certificate chain and its private key.
     pub(crate) identity: Option<(Vec<u8>, Vec<u8>)>,
+    /// The name that the server's certificate must list, instead of its address.
+    pub(crate) server_name: Option<String>,
 }
 
-impl TlsFiles {
+impl TlsSettings {
+    pub(super) fn server_name(&self) -> Result<Option<ServerName<'static>>, &'static str> {
+        let name = self.server_name.clone().map(ServerName::try_from);
+        name.transpose().map_err(|_| {
+            "`tls_server_name` is not a valid host name or IP address; omit the port, and write a \
+             name in place of a certificate's `*`"
+        })
+    }
+
     pub(super) fn connector(&self) -> Result<TlsConnector, String> {
         #[expect(deprecated, reason = "the other provider takes minutes to compile")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -143,8 +153,9 @@ fn certificate_advice(fault: &CertificateError) -> String {
         ),
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             format!(
-                "connect to a name that it lists, or issue it with `{NAMES}`; the common name \
-                 (CN) does not count, and `redis-cli` checks no name"
+                "connect to a name that it lists, put that name in `tls_server_name`, or issue it \
+                 with `{NAMES}`; the common name (CN) does not count, and `redis-cli` checks no \
+                 name"
             )
         }
         CertificateError::UnknownIssuer | CertificateError::BadSignature => format!(

@@ -50,12 +50,13 @@ const RECORD_NAMES: [&str; 7] = [
 ];
 
 /// Tracked sessions belong to them, because nothing would end an imported one.
-const RECORD_PREFIXES: [&str; 9] = [
+const RECORD_PREFIXES: [&str; 10] = [
     "owners:",
     "owned:",
     "rows:",
     "lost:",
     "connection:1:",
+    "unannounced:1:",
     "lingering:1",
     "presence:",
     "kicks:1",

@@ -15,6 +15,8 @@ local LEASES, NAMES, NODES, DEAD = meta .. 'leases', meta .. 'names', meta .. 'n
 local DEADLINES, RUN = meta .. 'deadlines', meta .. 'run'
 -- The number of the sender's latest connection, once it has reconnected.
 local CONNECTION = meta .. 'connection:1:' .. sender
+-- Set if the ACL has refused a notification since the sender's last heartbeat.
+local UNANNOUNCED = meta .. 'unannounced:1:' .. sender
 local DAY_SECONDS = 86400
 
 local function records_of(key) return meta .. 'rows:' .. key end
@@ -52,7 +54,11 @@ local function announce(key, field, state, value)
   if string.sub(key, 1, #TOPICS) ~= TOPICS and string.sub(key, 1, #MARKS) ~= MARKS and key ~= KICKS then return end
   local prefix_length = #meta - #'headcount:'
   local channel = string.sub(key, 1, prefix_length) .. '\0' .. string.sub(key, prefix_length + 1)
-  redis.pcall('PUBLISH', channel, field)
+  -- An error would end the script between its writes.
+  if type(redis.pcall('PUBLISH', channel, field)) == 'table' then
+    ignore_maxmemory()
+    return call('SET', UNANNOUNCED, '', 'EX', DAY_SECONDS)
+  end
   if state and #field + #value <= MAX_DESCRIBED_BYTES then
     redis.pcall('PUBLISH', channel, '\0' .. '1' .. state .. #field .. ':' .. field .. value)
   end

@@ -33,7 +33,7 @@ use tokio::time::Instant;
 use super::ended_sessions::{EndedSessions, REMOVAL_BUDGET};
 use super::owned_cache::{OwnedCache, session_suffix};
 use crate::backend::{Backend, LEASE_EXPIRED, LeaseRequest};
-use crate::connections::reply;
+use crate::connections::{permissions, reply};
 use crate::error::{RedisFault, backend_error};
 
 // A script blocks Redis, so each of these is sized to take it at most about 10 ms.
@@ -107,6 +107,7 @@ struct Renewal {
     lost: Vec<(Bytes, Bytes)>,
     deadlines: Vec<(Bytes, Bytes)>,
     has_lingering: bool,
+    has_unannounced_changes: bool,
 }
 
 impl LeaseManager {
@@ -306,7 +307,7 @@ impl LeaseManager {
             }
         }
         self.mark_held(backend);
-        self.announce_restore(backend).await;
+        self.announce_gap(backend).await;
         if let Err(fault) = self.audit(backend).await {
             tracing::debug!(?fault, "the audit is deferred to the next heartbeat");
         }
@@ -367,6 +368,13 @@ impl LeaseManager {
         if renewal.has_lingering {
             backend.expire_lingering();
         }
+        if renewal.has_unannounced_changes && !std::mem::replace(&mut self.is_gap_due, true) {
+            tracing::warn!(
+                "the Redis ACL no longer lets this node publish, so other nodes miss the changes of its \
+                 players; they reload once its user has `+publish` and `{}` again",
+                permissions::channel_rule(&backend.prefix)
+            );
+        }
         *backend.lease_expiry.lock() = Some(started_at + self.lease);
         self.heartbeat_seq = renewal.seq;
         let is_new_epoch = !self.epoch.is_empty() && self.epoch != renewal.epoch;
@@ -407,15 +415,14 @@ impl LeaseManager {
         }
     }
 
-    /// Gives all subscribers a gap after a restore. What they have loaded may lack those entries, and
-    /// no message reports their return.
-    async fn announce_restore(&mut self, backend: &Backend) {
+    /// Gives all subscribers a gap after a restore, or a notification that the ACL has refused. What
+    /// they have loaded may lack those entries, and no message reports them.
+    async fn announce_gap(&mut self, backend: &Backend) {
         if self.is_gap_due {
             let mut notice = redis::cmd("PUBLISH");
             notice.arg(backend.prefixed(FAILOVER_TOPIC)).arg("");
             let sent = backend.publishing_link().query(&notice).await;
-            // An ACL may refuse the channel.
-            self.is_gap_due = sent.is_err_and(|fault| !fault.has_code("NOPERM"));
+            self.is_gap_due = sent.is_err();
         }
     }
 
@@ -593,6 +600,7 @@ impl Renewal {
             lost: reply::pairs(next())?,
             deadlines: reply::pairs(next())?,
             has_lingering: reply::flag(next())?,
+            has_unannounced_changes: reply::flag(next())?,
         })
     }
 
@@ -690,6 +698,7 @@ mod tests {
                 lost: Vec::new(),
                 deadlines: Vec::new(),
                 has_lingering: false,
+                has_unannounced_changes: false,
             };
             manager.update_health(started_at, &renewal);
         }

@@ -53,6 +53,9 @@ const MAX_COMMANDS_IN_FLIGHT: usize = 1_000;
 /// A connection counts as dead if a reply takes this many command timeouts.
 const REPLY_TIMEOUT_FACTOR: u32 = 3;
 
+/// How often the subscriptions that a full Redis has refused are tried again.
+const FULL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// A command in flight. An error is a failure of the connection.
 type PendingReply = BoxFuture<'static, Result<(TopicKey, Reply), RedisError>>;
 
@@ -116,6 +119,8 @@ impl RedisPubSub {
             )));
         });
         let shared = Arc::<SharedState>::default();
+        let mut table = SubscriptionTable::default();
+        table.want((SubscriptionKind::Topic, Bytes::from_static(FAILOVER_TOPIC)));
         let worker = PubSubTask {
             shared: Arc::clone(&shared),
             dialer,
@@ -127,7 +132,7 @@ impl RedisPubSub {
             prefix: prefix.to_vec(),
             escaped_prefix: escape_glob(prefix),
             subscribers: Arc::downgrade(&subscribers),
-            table: SubscriptionTable::default(),
+            table,
             direct: None,
             announcements: None,
         };
@@ -252,6 +257,7 @@ enum Input {
     Command(Option<PubSubCommand>),
     Reply(Result<(TopicKey, Reply), RedisError>),
     Incoming(IncomingItem),
+    RetryRefused,
 }
 
 impl PubSubTask {
@@ -301,7 +307,6 @@ impl PubSubTask {
         let (sink, stream) = self.dialer.open_pubsub().await?.split();
         let connection = PubSubConnection::new(sink, stream, self.queue_bytes);
         let direct = self.direct.iter().flat_map(|direct| &direct.topics);
-        // An ACL that refuses the failover channel only costs the notices.
         let requests = (direct.map(Vec::as_slice).chain([FAILOVER_TOPIC])).map(|topic| {
             let name = (SubscriptionKind::Topic, Bytes::copy_from_slice(topic));
             self.send(&connection.sink, name, Request::Subscribe)
@@ -323,6 +328,7 @@ impl PubSubTask {
         let mut failover = std::pin::pin!(self.publishing.wait_for_failover());
         let mut reconnected = Box::pin(self.publishing.wait_for_reconnect(self.checked_generation));
         let mut must_move = Fuse::terminated();
+        let mut retry = Box::pin(executor::sleep(FULL_RETRY_INTERVAL));
         if self.follow_attempts_left > 0 {
             must_move = self.is_on_other_server(sink, false).fuse();
         }
@@ -334,12 +340,14 @@ impl PubSubTask {
             }
             // New subscribers wait while this connection may lead to the wrong server.
             let is_settled = must_move.is_terminated();
+            let must_retry = self.table.awaits_memory() && in_flight.is_empty();
             // Not biased, so that no flood of one kind can starve the others.
             let next_input = async {
                 tokio::select! {
                     command = commands.recv(), if is_settled => Input::Command(command),
                     Some(reply) = in_flight.next() => Input::Reply(reply),
                     item = incoming.recv() => Input::Incoming(item),
+                    () = &mut retry, if must_retry => Input::RetryRefused,
                 }
             };
             let input = tokio::select! {
@@ -371,6 +379,10 @@ impl PubSubTask {
                 }
                 Input::Command(Some(command)) => self.handle_command(command),
                 Input::Reply(reply) => self.handle_replies([reply?]),
+                Input::RetryRefused => {
+                    self.table.retry_one();
+                    retry.set(executor::sleep(FULL_RETRY_INTERVAL));
+                }
                 Input::Incoming(IncomingItem::Message(message)) => {
                     self.deliver(&message, !in_flight.is_empty());
                 }
@@ -398,19 +410,20 @@ impl PubSubTask {
         let probe = format!("{PROBE_TOPIC_PREFIX}{:016x}", crate::random::<u64>());
         let probe = (SubscriptionKind::Topic, Bytes::from(probe));
         let mut lookup = redis::cmd("PUBSUB");
-        lookup
-            .arg("CHANNELS")
-            .arg(escape_glob(&self.prefixed(&probe)));
+        lookup.arg("NUMSUB").arg(self.prefixed(&probe));
         let subscribe = self.send(sink, probe.clone(), Request::Subscribe);
         let unsubscribe = self.send(sink, probe, Request::Unsubscribe);
         let publishing = Arc::clone(&self.publishing);
         async move {
-            if let (_, Reply::Refused(_)) = subscribe.await? {
-                return Ok(if_unknown);
+            if let (_, Reply::Refused(fault)) = subscribe.await? {
+                // On a new connection, a full Redis would refuse all subscriptions.
+                return Ok(if_unknown && !fault.has_code("OOM"));
             }
-            let found = publishing.query(&lookup).await.and_then(reply::bulks);
+            let counts = publishing.query(&lookup).await.and_then(reply::value_pairs);
             unsubscribe.await?;
-            Ok(found.map_or(if_unknown, |channels| channels.is_empty()))
+            Ok(counts.map_or(if_unknown, |counts| {
+                counts.iter().all(|(_, it)| *it == redis::Value::Int(0))
+            }))
         }
         .boxed()
     }
@@ -449,15 +462,23 @@ impl PubSubTask {
     fn handle_replies(&mut self, replies: impl IntoIterator<Item = (TopicKey, Reply)>) {
         let (mut gaps, mut answers) = (Vec::new(), Vec::new());
         for (name, reply) in replies {
+            let is_logged = self.table.awaits_memory();
             let outcome = self.table.handle_reply(&name, &reply);
             let result = match reply {
                 Reply::Subscribed | Reply::Unsubscribed => Ok(()),
                 Reply::Refused(fault) => Err(fault),
             };
             if outcome.has_gap {
-                if let Err(fault) = &result {
-                    tracing::warn!(topic = ?name.1, ?fault, "subscribers receive no messages on this topic, because the \
-                        Redis ACL does not allow it");
+                match &result {
+                    Err(fault) if !fault.has_code("OOM") => {
+                        tracing::warn!(topic = ?name.1, ?fault, "subscribers receive no messages on this topic, because the \
+                            Redis ACL does not allow it");
+                    }
+                    Err(_) if !is_logged => tracing::warn!(
+                        "Redis has reached its maxmemory and refuses to renew subscriptions; their \
+                         subscribers receive no messages until it has room"
+                    ),
+                    Ok(()) | Err(_) => {}
                 }
                 gaps.push(name);
             }
@@ -601,7 +622,7 @@ async fn ping_until_failure(mut sink: PubSubSink, command_timeout: Duration) -> 
 
 /// Whether Redis has refused a subscription, and would do so on a new connection too.
 fn is_refusal(error: &RedisError) -> bool {
-    error.code() == Some("NOPERM")
+    matches!(error.code(), Some("NOPERM" | "OOM"))
         || (error.detail()).is_some_and(|detail| detail.starts_with("unknown command"))
 }
 

@@ -19,6 +19,8 @@ pub(super) struct SubscriptionTable {
     entries: BTreeMap<TopicKey, Entry>,
     /// The names that need a command.
     due: BTreeSet<TopicKey>,
+    /// The wanted names that Redis has refused because it was full.
+    awaiting_memory: BTreeSet<TopicKey>,
 }
 
 #[derive(Debug, Default)]
@@ -91,6 +93,23 @@ impl SubscriptionTable {
         self.schedule(name);
     }
 
+    /// Subscribes without a caller who waits for it.
+    pub(super) fn want(&mut self, name: TopicKey) {
+        self.entries.entry(name.clone()).or_default().is_wanted = true;
+        self.schedule(name);
+    }
+
+    pub(super) fn awaits_memory(&self) -> bool {
+        !self.awaiting_memory.is_empty()
+    }
+
+    /// Tests with one name whether a full Redis has room again. The others follow if it has.
+    pub(super) fn retry_one(&mut self) {
+        if let Some(name) = self.awaiting_memory.first() {
+            self.schedule(name.clone());
+        }
+    }
+
     /// Records that a name has lost its last subscriber.
     pub(super) fn unsubscribe(&mut self, name: TopicKey) {
         let Some(entry) = self.entries.get_mut(&name) else {
@@ -130,8 +149,11 @@ impl SubscriptionTable {
                 entry.in_redis = InRedis::Subscribed;
                 outcome.has_gap = entry.resume();
                 outcome.callers = std::mem::take(&mut entry.callers);
+                for name in std::mem::take(&mut self.awaiting_memory) {
+                    self.schedule(name);
+                }
             }
-            Reply::Refused(_) => {
+            Reply::Refused(fault) => {
                 if entry.continuity == Continuity::Interrupted {
                     entry.continuity = Continuity::Refused;
                     outcome.has_gap = true;
@@ -140,6 +162,9 @@ impl SubscriptionTable {
                 if entry.is_wanted {
                     // The next caller or connection tries again.
                     self.due.remove(name);
+                    if fault.has_code("OOM") {
+                        self.awaiting_memory.insert(name.clone());
+                    }
                     return outcome;
                 }
             }
@@ -163,6 +188,7 @@ impl SubscriptionTable {
                 entry.continuity = Continuity::Interrupted;
             }
         }
+        self.awaiting_memory.clear();
         self.due = self.entries.keys().cloned().collect();
     }
 
@@ -174,6 +200,7 @@ impl SubscriptionTable {
     }
 
     fn schedule(&mut self, name: TopicKey) {
+        self.awaiting_memory.remove(&name);
         let entry = &self.entries[&name];
         match (entry.is_wanted, entry.in_redis) {
             (true, InRedis::Absent) | (false, InRedis::Subscribed) => {
