@@ -82,8 +82,11 @@ pub(crate) enum Frame {
         gone: Vec<GoneOrigin>,
         /// Peers that are Up. A joining node should connect to them before it becomes ready.
         up: Vec<(Origin, NodeId)>,
-        /// Nodes that are Down or timed out recently. A joining node counts them too.
-        absent: Vec<NodeId>,
+        /// Nodes that are Down or timed out recently, and for how many milliseconds a joining node
+        /// counts them too.
+        absent: Vec<(NodeId, u64)>,
+        /// For how long a node that was removed with `FORGET` may still return.
+        forgotten_ms: u64,
     },
     /// What the sender knows. `resync` asks the peer to push its own stream from there.
     Vector {
@@ -736,6 +739,7 @@ mod tests {
                     gone: vec![],
                     up: vec![],
                     absent: vec![],
+                    forgotten_ms: 0,
                 },
                 0,
             ),

@@ -250,9 +250,9 @@ impl State {
     }
 
     /// Makes a joining node count absent nodes that it has never contacted, as its peers do.
-    pub(crate) fn add_absent_nodes(&mut self, mut absent: Vec<NodeId>) {
+    pub(crate) fn add_absent_nodes(&mut self, mut absent: Vec<(NodeId, u64)>) {
         if !self.readiness.is_ready() && !absent.is_empty() {
-            absent.retain(|node| Some(node) != self.node.as_ref());
+            absent.retain(|(node, _)| Some(node) != self.node.as_ref());
             self.peers.record_absent(absent, self.uptime.uptime());
         }
     }

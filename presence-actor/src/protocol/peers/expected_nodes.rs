@@ -41,6 +41,11 @@ const PRESUMED_DEAD_AFTER: Duration = Duration::from_secs(50);
 /// How long a node that became Gone while it was Up is expected back.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a node that has timed out may return.
+pub(crate) fn absence_limit() -> Duration {
+    Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
+}
+
 /// The facts.
 impl Peers {
     pub(crate) fn record_up(&mut self, member: &Member, round: u64) {
@@ -70,7 +75,8 @@ impl Peers {
 
     pub(crate) fn record_timeout(&mut self, origin: Origin, at: Uptime) {
         if let Some(peer) = self.by_origin.get(&origin).filter(|it| !it.is_tool()) {
-            self.timed_out.insert(peer.member.node.clone(), at);
+            self.timed_out
+                .insert(peer.member.node.clone(), at.plus(absence_limit()));
         }
     }
 
@@ -91,13 +97,15 @@ impl Peers {
         }
     }
 
-    /// Counts those of the nodes that are not peers as timed out.
-    pub(crate) fn record_absent(&mut self, nodes: Vec<NodeId>, at: Uptime) {
+    /// Counts those of the nodes that are not peers as timed out, each for so many milliseconds.
+    pub(crate) fn record_absent(&mut self, nodes: Vec<(NodeId, u64)>, now: Uptime) {
         let peers = self.by_origin.values();
         let known: BTreeSet<&NodeId> = peers.map(|peer| &peer.member.node).collect();
         let is_absent = |node: &NodeId| !known.contains(node) && !node.is_tool();
-        for node in nodes.into_iter().filter(is_absent) {
-            self.timed_out.entry(node).or_insert(at);
+        for (node, ms) in nodes.into_iter().filter(|(node, _)| is_absent(node)) {
+            let until = now.plus(Duration::from_millis(ms).min(absence_limit()));
+            let known = self.timed_out.entry(node).or_insert(until);
+            *known = until.max(*known);
         }
     }
 
@@ -121,8 +129,7 @@ impl Peers {
                 peer.is_presumed_dead |= now.since(peer.down_since) >= PRESUMED_DEAD_AFTER;
             }
         }
-        let retention = Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION);
-        self.timed_out.retain(|_, at| now.since(*at) < retention);
+        self.timed_out.retain(|_, until| *until > now);
         self.rejoining
             .retain(|_, at| now.since(*at) < REJOIN_TIMEOUT);
         for crashed in [&mut self.exited, &mut self.seemingly_crashed] {
@@ -172,6 +179,17 @@ impl Peers {
         let down = down.map(|peer| &peer.member.node);
         let absent: BTreeSet<&NodeId> = down.chain(self.timed_out.keys()).collect();
         absent.into_iter().cloned().collect()
+    }
+
+    /// The same, each with the milliseconds for which it may still return. A joining node must not
+    /// begin that time again, or regular deploys would keep a lost node expected for good.
+    pub(crate) fn absences(&self, now: Uptime) -> Vec<(NodeId, u64)> {
+        let with_time = |node: NodeId| {
+            let until = self.timed_out.get(&node);
+            let time = until.map_or_else(absence_limit, |until| until.since(now));
+            (node, time.as_millis() as u64)
+        };
+        self.absent_nodes().into_iter().map(with_time).collect()
     }
 
     /// The peers that the rules count: all but tools.

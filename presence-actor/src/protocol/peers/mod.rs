@@ -12,7 +12,7 @@
 //! and a local write marks all peers.
 
 mod acks;
-mod expected_nodes;
+pub(crate) mod expected_nodes;
 mod fragments;
 pub(super) mod outbox;
 mod overdue;
@@ -59,7 +59,7 @@ pub(crate) struct Peers {
     excluded: BTreeSet<Origin>,
     /// Both ends of all broken links.
     partly_linked: BTreeSet<Origin>,
-    /// Nodes that timed out, and when. They may be on the other side of a partition.
+    /// Nodes that timed out, and until when they may be on the other side of a partition.
     timed_out: BTreeMap<NodeId, Uptime>,
     /// Origins that have certainly ended, and when.
     exited: BTreeMap<Origin, Uptime>,

@@ -7,13 +7,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use headcount_cluster::primitives::knobs::Knob;
 use headcount_cluster::{GoneReason, NodeId, Origin};
 
 use crate::format::wire::GoneOrigin;
 use crate::protocol::State;
+use crate::protocol::peers::expected_nodes::absence_limit;
 use crate::telemetry::uptime::Uptime;
-use crate::types::limits::TOMBSTONE_RETENTION;
 
 /// The nodes that may return, and the origins whose end they may have missed.
 #[derive(Debug, Default)]
@@ -30,12 +29,8 @@ pub(crate) struct GcHolds {
     forgotten_until: Uptime,
 }
 
-fn hold_time() -> Duration {
-    Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
-}
-
 impl State {
-    /// Holds recent origins for `time`, at most [`TOMBSTONE_RETENTION`], because a node that
+    /// Holds recent origins for `time`, at most a day, because a node that
     /// timed out may return with its data under a new origin.
     pub(crate) fn hold_gc(&mut self, origin: Origin, time: Duration) {
         if self.gc_holds.released.contains_key(&origin) {
@@ -43,7 +38,7 @@ impl State {
         }
         let name = self.peers.get(&origin).map(|it| it.member.node.clone());
         self.gc_holds.names.extend(name.map(|name| (origin, name)));
-        let until = self.uptime.uptime().plus(time.min(hold_time()));
+        let until = self.uptime.uptime().plus(time.min(absence_limit()));
         let held = self.gc_holds.holds.entry(origin).or_insert(until);
         *held = until.max(*held);
     }
@@ -121,12 +116,16 @@ impl State {
         .collect()
     }
 
-    /// Takes over from a peer how long origins remain recent. A node that is ready keeps its own
-    /// count, because an origin that was Gone on the other side of a partition may have run on this.
-    pub(crate) fn inherit_recent_origins(&mut self, gone: &[GoneOrigin]) {
+    /// Takes over from a peer how long origins remain recent, and a forgotten node may return. A node
+    /// that is ready keeps its own count, because an origin that was Gone on the other side of a
+    /// partition may have run on this.
+    pub(crate) fn inherit_gc_periods(&mut self, gone: &[GoneOrigin], forgotten_ms: u64) {
         if self.readiness.is_ready() {
             return;
         }
+        let time = Duration::from_millis(forgotten_ms).min(absence_limit());
+        let until = &mut self.gc_holds.forgotten_until;
+        *until = self.replica.uptime.uptime().plus(time).max(*until);
         for it in gone {
             let time = Duration::from_millis(it.recent_ms).min(self.recent_time());
             let until = self.uptime.uptime().plus(time);
@@ -147,7 +146,7 @@ impl State {
 
     /// A node that missed an origin's end times out `grace` later.
     fn recent_time(&self) -> Duration {
-        hold_time().saturating_add(self.limits.grace)
+        absence_limit().saturating_add(self.limits.grace)
     }
 
     /// Whether a node that may still return can have missed an origin's end.
@@ -160,12 +159,18 @@ impl State {
 
     /// Records that an operator has run `FORGET`.
     pub(crate) fn record_forget(&mut self) {
-        self.gc_holds.forgotten_until = self.uptime.uptime().plus(hold_time());
+        self.gc_holds.forgotten_until = self.uptime.uptime().plus(absence_limit());
     }
 
     /// Whether a node that was removed with `FORGET` may still return, because it was only cut off.
     pub(crate) fn may_forgotten_node_return(&self) -> bool {
-        self.gc_holds.forgotten_until > self.uptime.uptime()
+        self.forgotten_node_ms() > 0
+    }
+
+    /// For how many milliseconds it may.
+    pub(crate) fn forgotten_node_ms(&self) -> u64 {
+        let time = self.gc_holds.forgotten_until.since(self.uptime.uptime());
+        time.as_millis() as u64
     }
 
     /// For how many milliseconds a node that timed out may still return; zero for all others.

@@ -48,11 +48,15 @@ impl State {
         self.reset_link(member.origin());
         let known = self.vector_report_for(member.origin());
         let gone = self.gone_and_held();
+        let forgotten_ms = self.forgotten_node_ms();
         let ready = self.is_advertised_ready();
         // The receiver uses these lists only if this node is ready, and they grow with the cluster
         // size.
         let (up, absent) = if ready {
-            (self.peers.nodes_up(), self.peers.absent_nodes())
+            (
+                self.peers.nodes_up(),
+                self.peers.absences(self.uptime.uptime()),
+            )
         } else {
             (Vec::new(), Vec::new())
         };
@@ -77,6 +81,7 @@ impl State {
                 gone,
                 up,
                 absent,
+                forgotten_ms,
             });
             outbox.send(&receipt);
             outbox.enable_resumption(self.replica.limits.peer_queue_bytes);

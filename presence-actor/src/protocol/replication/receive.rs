@@ -17,7 +17,7 @@ use crate::protocol::peers::{CompareRequest, Handshake};
 use crate::protocol::{State, StateEvent};
 use crate::replica::store::authors::OriginStatus;
 
-type MemberLists = (Vec<(Origin, NodeId)>, Vec<NodeId>);
+type MemberLists = (Vec<(Origin, NodeId)>, Vec<(NodeId, u64)>);
 
 impl State {
     /// Handles a frame from a peer. To bound latency, only one slice of its operations is applied.
@@ -127,8 +127,9 @@ impl State {
                 gone,
                 up,
                 absent,
+                forgotten_ms,
             } => {
-                self.inherit_recent_origins(&gone);
+                self.inherit_gc_periods(&gone, forgotten_ms);
                 let gone = gone.iter().map(|it| (it.origin, it.held_ms)).collect();
                 self.handle_gone_list(gone, now);
                 self.handle_hello(from, &known, ready.then_some((up, absent)), now);
@@ -293,8 +294,8 @@ impl State {
             let uncontacted = up
                 .iter()
                 .filter(|(origin, _)| !self.peers.contains_key(origin));
-            let uncontacted: Vec<NodeId> = uncontacted
-                .map(|(_, node)| node.clone())
+            let uncontacted: Vec<(NodeId, u64)> = uncontacted
+                .map(|(_, node)| (node.clone(), u64::MAX))
                 .chain(absent)
                 .collect();
             self.add_absent_nodes(uncontacted);

@@ -392,7 +392,11 @@ impl State {
                 self.advance_origin(ix, *seq);
             }
         }
-        self.apply_forgotten(&covered.forgotten);
+        // The sender may be of another cluster, whose nodes fold counters without this one's entries.
+        // A ready node therefore forgets these origins only by agreement. Old files need no such care.
+        if !self.readiness.is_ready() || self.has_persistence() {
+            self.apply_forgotten(&covered.forgotten);
+        }
         let gone: Vec<Origin> = covered
             .forgotten
             .iter()

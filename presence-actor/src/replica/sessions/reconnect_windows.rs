@@ -19,6 +19,9 @@ use crate::replica::presences::login::SessionOptions;
 use crate::replica::store::authors::{OriginStatus, RETENTION_AFTER_WINDOW};
 use crate::types::reserved_keys::LOSSES_KEY;
 
+/// How long the loss of a dormant origin is known, whose entries may be the marks of unreported players.
+const DORMANT_LOSS_RETENTION: Duration = Duration::from_hours(24);
+
 /// The origins that are not Up. A node keeps them only once it is ready, and so trusts its clock.
 pub(crate) type Losses = BTreeMap<Origin, Loss>;
 
@@ -45,11 +48,16 @@ impl Replica {
     }
 
     /// When an origin that is not Up was lost, at the latest.
-    pub(in crate::replica) fn lost_at(&self, origin: Origin) -> Option<WallMs> {
-        let status = self.origins.find(origin).map(|ix| self.origins.status(ix));
-        let loss = self.losses.get(&origin);
-        loss.filter(|_| status != Some(OriginStatus::Up))
-            .map(|it| it.at)
+    pub(crate) fn lost_at(&self, origin: Origin) -> Option<WallMs> {
+        let seen = self.losses.get(&origin).map(|it| it.at);
+        if let Some(ix) = self.origins.find(origin) {
+            return seen.filter(|_| self.origins.status(ix) != OriginStatus::Up);
+        }
+        // It may have been dormant when this node joined.
+        seen.or_else(|| {
+            let stored = self.stored_field(LOSSES_KEY, &loss_field(origin))?;
+            parse_time(&stored.view(&self.origins)?.as_bytes())
+        })
     }
 
     /// Ends the windows whose time has passed, and keeps the records of losses up to date.
@@ -130,8 +138,12 @@ impl Replica {
 
     /// A record may arrive before its origin is known here, so it must also be old.
     fn forget_losses(&mut self, now: WallMs) {
-        let max_age = SessionOptions::MAX_WINDOW + RETENTION_AFTER_WINDOW;
         let is_obsolete = |origin: Origin, at: WallMs| {
+            let max_age = if self.origins.find_author(origin).is_some() {
+                DORMANT_LOSS_RETENTION
+            } else {
+                SessionOptions::MAX_WINDOW + RETENTION_AFTER_WINDOW
+            };
             self.origins.find(origin).is_none() && now.since_ms(at) > max_age.as_millis() as u64
         };
         self.losses

@@ -252,22 +252,74 @@ fn a_forgotten_node_that_was_only_cut_off_counts_nothing_twice() {
     world.settle();
     world.mark_down(2);
     world.incrby(2, "count", 1);
+    // A snapshot has only the sum of its increments.
+    world.nodes[2].replica.limits.oplog_bytes = 0;
     world.nodes[0].forget_node(&member(2, 1).node).unwrap();
     for node in [0, 1] {
         let now = world.now;
         world.nodes[node].handle_member_gone(&member(2, 1), GoneReason::Forgotten, now);
     }
     world.flush();
-    for _ in 0..2 {
-        world.restart_with_peers(1, &[0]);
+    for (node, other) in [(1, 0), (0, 1), (1, 0)] {
+        world.restart_with_peers(node, &[other]);
         world.run_rounds(2 * FORGET_ROUNDS);
-        world.incrby(1, "count", 1_000);
+        world.set(node, "first", "write");
+        world.incrby(node, "count", 1_000);
         world.run_rounds(FORGET_ROUNDS);
     }
-    let now = world.now;
-    world.nodes[2].handle_member_gone(&member(1, 1), GoneReason::Superseded, now);
+    for node in 0..2 {
+        world.nodes[2].handle_member_gone(&member(node, 1), GoneReason::Superseded, world.now);
+    }
     world.reincarnate(2);
     (0..2).for_each(|other| world.introduce(2, other));
+    world.settle();
+    assert_eq!(world.get_on_all("count").unwrap(), "3111");
+}
+
+#[test]
+fn restarts_do_not_prolong_the_wait_for_a_lost_node() {
+    let mut world = World::new(3);
+    world.settle();
+    world.mark_down(2);
+    (0..2).for_each(|node| world.mark_gone_at(node, 2));
+    for is_awaited in [true, false] {
+        world.run_for(TOMBSTONE_RETENTION * 2 / 3);
+        for (node, other) in [(0, 1), (1, 0)] {
+            world.restart_with_peers(node, &[other]);
+            world.settle();
+        }
+        assert_eq!(world.nodes[0].may_absent_node_return(), is_awaited);
+    }
+}
+
+/// One cluster has the other's contributions, and increments the counter while its own are in transit.
+#[test]
+fn clusters_that_merge_do_not_fold_a_counter_differently() {
+    let mut world = World::new(0);
+    for (node, increments) in [(0, &[100][..]), (1, &[10, 1])] {
+        world.add_with_peers(member(node, 1), Limits::default(), &[]);
+        world.nodes[node].handle_alone(vec![]);
+        for by in increments {
+            world.set(node, "first", "write");
+            world.incrby(node, "count", *by);
+            world.reincarnate(node);
+            world.run_rounds(1);
+        }
+    }
+    world.run_rounds(2 * FORGET_ROUNDS);
+    world.introduce(0, 1);
+    while world.get(0, "count").unwrap() != "111" {
+        world.gossip(0);
+        (0..2).for_each(|node| world.transmit(node, usize::MAX));
+        while world.deliver(0, 1, false) || world.deliver(1, 0, false) || world.deliver(1, 0, true)
+        {
+        }
+        world.work();
+        assert!(world.nodes[0].uptime.round() < 1_000);
+    }
+    assert_eq!(world.get(1, "count").unwrap(), "11");
+    world.incrby(0, "count", 1_000);
+    world.incrby(1, "count", 1_000);
     world.settle();
     assert_eq!(world.get_on_all("count").unwrap(), "2111");
 }

@@ -587,6 +587,7 @@ fn a_vector_with_the_maximum_sequence_number_does_not_panic() {
             gone: vec![],
             up: vec![],
             absent: vec![],
+            forgotten_ms: 0,
         }
     };
     for frame in [

@@ -60,6 +60,26 @@ fn each_window_ends_at_its_own_time_and_a_return_connects_all_sessions_again() {
     assert_eq!(world.nodes[0].hlen(LOSSES_KEY, world.now), Ok(0));
 }
 
+/// Its login marks remain until a handler has reported them, with that time.
+#[test]
+fn the_time_of_a_loss_is_kept_for_a_day_while_the_origin_has_entries() {
+    let mut world = with_sessions(&[2]);
+    world.set(0, "mark", "ann");
+    world.settle();
+    let (lost, lost_at) = (world.origin(0), world.now);
+    world.restart(0);
+    world.run_for(Duration::from_hours(1));
+    world.run_rounds(100);
+    world.restart(2);
+    world.settle();
+    for node in [1, 2] {
+        assert!(world.nodes[node].origins.find(lost).is_none());
+        assert_eq!(world.nodes[node].lost_at(lost), Some(lost_at));
+    }
+    world.run_for(Duration::from_hours(24));
+    assert_eq!(world.nodes[1].hlen(LOSSES_KEY, world.now), Ok(0));
+}
+
 #[test]
 fn a_restarted_node_gets_the_sessions_of_its_predecessor_and_nothing_remains_of_them() {
     let mut world = with_sessions(&[0, 4, 4]);
