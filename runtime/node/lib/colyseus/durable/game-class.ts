@@ -20,8 +20,8 @@ export interface GameClass {
   handledProperties: Set<string>;
   /** The properties of any object that `onRestoreRoom` itself uses. */
   restoredProperties: Set<string>;
-  /** The identifiers and other words in its code. */
-  words: Set<string>;
+  /** The identifiers and other words in `onRestoreRoom` and the methods that it calls. */
+  restoringWords: Set<string>;
   /** The own properties of Colyseus' `Room`. */
   builtInFields: Set<string>;
 }
@@ -37,6 +37,11 @@ export function describeClass(roomClass: object): GameClass {
   // Nothing reads the cache without that hook.
   const saving = new Set(restoring.trim() ? ["onCacheRoom"] : []);
   for (const method of saving) for (const member of membersIn(sourceOf(method))) saving.add(member);
+  // A private method or a function in a field has no source of its own, so the whole class stands for it.
+  const called = new Set(["onRestoreRoom"]);
+  for (const method of called)
+    for (const name of captures(sourceOf(method), /\b(?:this|super)\.(#?[\w$]+)\s*\(/g)) called.add(name);
+  const calledSources = [...called].map((method) => sourceOf(method).trim());
   return {
     namesAllowReconnection: source.includes("allowReconnection"),
     stopsTimersOnRestore: /\b(clear|pause|clearInterval)\(/.test(restoring),
@@ -44,7 +49,7 @@ export function describeClass(roomClass: object): GameClass {
     handledMembers: new Set([...saving, ...membersIn(restoring)]),
     handledProperties: new Set(propertiesIn([...saving].map(sourceOf).join("\n") + restoring)),
     restoredProperties: new Set(propertiesIn(restoring)),
-    words: new Set(captures(source, /([\w$]+)/g)),
+    restoringWords: new Set(captures(calledSources.includes("") ? source : calledSources.join("\n"), /([\w$]+)/g)),
     // A plugin's own fields are lost like those of the game.
     builtInFields: new Set(
       [

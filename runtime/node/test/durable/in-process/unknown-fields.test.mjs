@@ -1,6 +1,7 @@
 // A room that returns to an old version of its game keeps what only the new version knows.
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { inspect } from "node:util";
 
 import { Room } from "@colyseus/core";
 import { ArraySchema, MapSchema, Schema, SetSchema, StateView, view } from "@colyseus/schema";
@@ -337,6 +338,49 @@ test("the cache survives a version that has no hooks, returns nothing, copies al
     [[1, 2, 3], Pair],
   ])
     assert.deepEqual(await cacheAfter(data, Old), data);
+});
+
+test("a version that logs its cache keeps a property whose name it uses elsewhere", async () => {
+  const lines = [];
+  class Logger extends Keeper {
+    onJoin(client) {
+      client.userData = { score: 0 };
+    }
+
+    onRestoreRoom(cache) {
+      lines.push(inspect(cache), JSON.stringify(cache));
+      this.data = { round: cache.round };
+    }
+  }
+  const data = { round: 1, score: 5 };
+  assert.deepEqual(await cacheAfter(data, Logger), data);
+  assert.deepEqual(lines.slice(0, 2), [inspect(data), JSON.stringify(data)]);
+});
+
+test("a property is consumed if a method that onRestoreRoom calls reads it", async () => {
+  const paid = [];
+  class Public extends Keeper {
+    onRestoreRoom(cache) {
+      this.load(cache);
+    }
+
+    load({ round, payout }) {
+      if (payout) paid.push(payout);
+      this.data = { round };
+    }
+  }
+  class Private extends Keeper {
+    onRestoreRoom(cache) {
+      this.#load(cache);
+    }
+
+    #load({ round, payout }) {
+      if (payout) paid.push(payout);
+      this.data = { round };
+    }
+  }
+  for (const Old of [Public, Private]) assert.deepEqual(await cacheAfter({ round: 1, payout: 5 }, Old), { round: 1 });
+  assert.deepEqual(paid, [5, 5]);
 });
 
 test("what onRestoreRoom consumes does not return to the cache", async () => {

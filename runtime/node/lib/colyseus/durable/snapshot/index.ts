@@ -270,7 +270,7 @@ export async function applySnapshot(
 async function restoreCache(
   room: Room,
   cache: unknown,
-  { words }: GameClass,
+  { restoringWords }: GameClass,
   mayRefuse: boolean,
 ): Promise<UnknownFields["cache"]> {
   const reads = new CacheReads(cache);
@@ -280,7 +280,7 @@ async function restoreCache(
     reads.stop();
   }
   if (!room.onCacheRoom) return { mergeInto: (current) => current ?? cache };
-  const unknown = new UnknownCache(reads, room.onCacheRoom(), words);
+  const unknown = new UnknownCache(reads, room.onCacheRoom(), restoringWords);
   if (unknown.nameInList !== undefined && mayRefuse)
     throw new Error(
       `its cache has the property ${JSON.stringify(unknown.nameInList)} inside a list, which onCacheRoom does not return in this process; start a version that knows it, or raise the option \`snapshotVersion\` of durable to remove it`,

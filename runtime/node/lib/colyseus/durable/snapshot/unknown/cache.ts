@@ -5,6 +5,8 @@
 //
 // Invariant: an unknown property is written back below the same path of names and map keys, while that path exists.
 // An element of a list has no such path, so an unknown property there cannot be carried.
+import { inspect } from "node:util";
+
 import { isRef, isView } from "../../internals/schema.js";
 
 type Container = Record<string, unknown> | Map<unknown, unknown>;
@@ -40,6 +42,10 @@ export class CacheReads {
   #observe(object: object): void {
     const reads = new Map<string, boolean>();
     this.#reads.set(object, reads);
+    // Otherwise `console.log` would show only `[Getter/Setter]`.
+    const shown = Array.isArray(object) ? object.slice() : { ...object };
+    Object.defineProperty(object, inspect.custom, { value: () => shown, configurable: true });
+    this.#undoings.push(() => Reflect.deleteProperty(object, inspect.custom));
     for (const [name, saved] of Object.entries(object) as [string, unknown][]) {
       const assign = (value: unknown): void => void Reflect.defineProperty(object, name, { value, writable: true });
       const get = (): unknown => (reads.set(name, true), saved);
@@ -71,7 +77,7 @@ export class UnknownCache {
   /** The end of a tuple of which this version knows only `length` elements. */
   #tail: { length: number; elements: unknown[] } | undefined;
 
-  /** `current` is what `onCacheRoom` returns after the restore, and `words` are those in the source of the room's class. */
+  /** `current` is what `onCacheRoom` returns after the restore, and `words` are those in the source of `onRestoreRoom`. */
   constructor(reads: CacheReads, current: unknown, words: ReadonlySet<string>) {
     const comparison = new Comparison(reads, words);
     const { cache } = reads;
