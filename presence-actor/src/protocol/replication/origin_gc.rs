@@ -123,7 +123,7 @@ impl State {
 
     /// Uses up the sequence number 1, because no counter can be folded into an increment with it.
     pub(crate) fn prepare_for_folding(&mut self) {
-        if self.last_seq() == 0 && self.origins.has_dormant() {
+        if self.last_seq() == 0 && self.origins.has_dormant() && !self.is_tool() {
             self.write_witness(self.uptime.last_round_at());
         }
     }
