@@ -112,7 +112,7 @@ async fn missing_channels_stop_the_start_and_their_later_loss_is_repaired() {
     let (server, options) = Server::with_minimal_acl().await;
     let set_rule = |rule| server.other(&["ACL", "SETUSER", "headcount", rule]);
     let options = options.key_prefix("my game:").lease(SHORT_LEASE);
-    let rule = "&my?game:?headcount:*";
+    let rule = "&my?game:*";
     set_rule("resetchannels").await;
     let error = options.clone().connect().await.unwrap_err().to_string();
     assert!(error.contains(&format!("`{rule}`")), "{error}");

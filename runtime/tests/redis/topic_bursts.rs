@@ -195,9 +195,8 @@ async fn a_refusal_affects_only_its_topic_and_ends_with_a_gap() {
     assert_eq!(next(refused).await, GAP);
     assert!(presence.subscribe(8).await.is_err());
     allow("&*[02468]").await;
-    let _again = presence.subscribe(8).await.unwrap();
-    presence.publish(8, "allowed").await.unwrap();
     assert_eq!(next(refused).await, GAP);
+    presence.publish(8, "allowed").await.unwrap();
     expect_message(refused, "allowed").await;
 }
 

@@ -44,9 +44,12 @@ pub(crate) async fn check_commands(backend: &Backend) -> Result<(), Error> {
     }
     let denied = backend.link.query(&script).await.and_then(reply::bulk);
     match denied {
-        Ok(Some(rules)) if !rules.is_empty() => {
-            Err(missing(backend, &String::from_utf8_lossy(&rules)))
-        }
+        Ok(Some(rules)) if !rules.is_empty() => Err(backend_error(format!(
+            "the ACL of {} denies this node's user commands that it needs (NOPERM); add `{}` with \
+             ACL SETUSER",
+            backend.description,
+            String::from_utf8_lossy(&rules)
+        ))),
         Err(fault) if fault.has_code("NOPERM") => Err(backend.error(fault)),
         Ok(_) | Err(_) => Ok(()),
     }
@@ -54,21 +57,18 @@ pub(crate) async fn check_commands(backend: &Backend) -> Result<(), Error> {
 
 /// The error for a user who may not use the nodes' own channels.
 pub(crate) fn missing_channels(backend: &Backend) -> Error {
-    missing(backend, &channel_rule(&backend.prefix))
+    backend_error(format!(
+        "the ACL of {} denies this node's user its channels (NOPERM); add `{}` with ACL SETUSER, or \
+         make `key_prefix` match the channels that it has",
+        backend.description,
+        channel_rule(&backend.prefix)
+    ))
 }
 
-/// The rule that allows those channels. It cannot contain a zero byte or a space.
+/// The rule that allows those channels and the application's. It cannot contain a zero byte or a space.
 pub(crate) fn channel_rule(key_prefix: &[u8]) -> String {
     let is_literal = |byte: u8| byte.is_ascii_graphic() && !b"*[]\\".contains(&byte);
     let printable = |byte: &u8| char::from(if is_literal(*byte) { *byte } else { b'?' });
     let prefix: String = key_prefix.iter().map(printable).collect();
-    format!("&{prefix}?headcount:*")
-}
-
-fn missing(backend: &Backend, rules: &str) -> Error {
-    backend_error(format!(
-        "the ACL of {} denies this node's user a permission that it needs (NOPERM); add `{rules}` \
-         with ACL SETUSER",
-        backend.description
-    ))
+    format!("&{prefix}*")
 }

@@ -53,8 +53,9 @@ const MAX_COMMANDS_IN_FLIGHT: usize = 1_000;
 /// A connection counts as dead if a reply takes this many command timeouts.
 const REPLY_TIMEOUT_FACTOR: u32 = 3;
 
-/// How often the subscriptions that a full Redis has refused are tried again.
-const FULL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the subscriptions that Redis has refused are tried again, and what each adds to that.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL_PER_NAME: Duration = Duration::from_micros(100);
 
 /// A command in flight. An error is a failure of the connection.
 type PendingReply = BoxFuture<'static, Result<(TopicKey, Reply), RedisError>>;
@@ -328,7 +329,7 @@ impl PubSubTask {
         let mut failover = std::pin::pin!(self.publishing.wait_for_failover());
         let mut reconnected = Box::pin(self.publishing.wait_for_reconnect(self.checked_generation));
         let mut must_move = Fuse::terminated();
-        let mut retry = Box::pin(executor::sleep(FULL_RETRY_INTERVAL));
+        let mut retry = Box::pin(executor::sleep(RETRY_INTERVAL));
         if self.follow_attempts_left > 0 {
             must_move = self.is_on_other_server(sink, false).fuse();
         }
@@ -340,7 +341,7 @@ impl PubSubTask {
             }
             // New subscribers wait while this connection may lead to the wrong server.
             let is_settled = must_move.is_terminated();
-            let must_retry = self.table.awaits_memory() && in_flight.is_empty();
+            let must_retry = self.table.has_refused() && in_flight.is_empty();
             // Not biased, so that no flood of one kind can starve the others.
             let next_input = async {
                 tokio::select! {
@@ -380,8 +381,10 @@ impl PubSubTask {
                 Input::Command(Some(command)) => self.handle_command(command),
                 Input::Reply(reply) => self.handle_replies([reply?]),
                 Input::RetryRefused => {
-                    self.table.retry_one();
-                    retry.set(executor::sleep(FULL_RETRY_INTERVAL));
+                    let names = self.table.retry_refused() as u32;
+                    retry.set(executor::sleep(
+                        RETRY_INTERVAL + RETRY_INTERVAL_PER_NAME * names,
+                    ));
                 }
                 Input::Incoming(IncomingItem::Message(message)) => {
                     self.deliver(&message, !in_flight.is_empty());
@@ -462,23 +465,18 @@ impl PubSubTask {
     fn handle_replies(&mut self, replies: impl IntoIterator<Item = (TopicKey, Reply)>) {
         let (mut gaps, mut answers) = (Vec::new(), Vec::new());
         for (name, reply) in replies {
-            let is_logged = self.table.awaits_memory();
+            let is_logged = self.table.has_refused();
             let outcome = self.table.handle_reply(&name, &reply);
             let result = match reply {
                 Reply::Subscribed | Reply::Unsubscribed => Ok(()),
                 Reply::Refused(fault) => Err(fault),
             };
             if outcome.has_gap {
-                match &result {
-                    Err(fault) if !fault.has_code("OOM") => {
-                        tracing::warn!(topic = ?name.1, ?fault, "subscribers receive no messages on this topic, because the \
-                            Redis ACL does not allow it");
-                    }
-                    Err(_) if !is_logged => tracing::warn!(
-                        "Redis has reached its maxmemory and refuses to renew subscriptions; their \
-                         subscribers receive no messages until it has room"
-                    ),
-                    Ok(()) | Err(_) => {}
+                if let Err(fault) = &result
+                    && !is_logged
+                {
+                    tracing::warn!(topic = ?name.1, ?fault, "Redis refuses to renew subscriptions, because of its ACL \
+                        or its maxmemory; their subscribers receive no messages until it accepts them (the first is shown)");
                 }
                 gaps.push(name);
             }

@@ -19,8 +19,8 @@ pub(super) struct SubscriptionTable {
     entries: BTreeMap<TopicKey, Entry>,
     /// The names that need a command.
     due: BTreeSet<TopicKey>,
-    /// The wanted names that Redis has refused because it was full.
-    awaiting_memory: BTreeSet<TopicKey>,
+    /// The wanted names that Redis has refused, because of its ACL or because it was full.
+    refused: BTreeSet<TopicKey>,
 }
 
 #[derive(Debug, Default)]
@@ -99,15 +99,15 @@ impl SubscriptionTable {
         self.schedule(name);
     }
 
-    pub(super) fn awaits_memory(&self) -> bool {
-        !self.awaiting_memory.is_empty()
+    pub(super) fn has_refused(&self) -> bool {
+        !self.refused.is_empty()
     }
 
-    /// Tests with one name whether a full Redis has room again. The others follow if it has.
-    pub(super) fn retry_one(&mut self) {
-        if let Some(name) = self.awaiting_memory.first() {
-            self.schedule(name.clone());
-        }
+    /// Makes the refused names due again, and returns their number.
+    pub(super) fn retry_refused(&mut self) -> usize {
+        let count = self.refused.len();
+        self.due.append(&mut self.refused);
+        count
     }
 
     /// Records that a name has lost its last subscriber.
@@ -149,22 +149,16 @@ impl SubscriptionTable {
                 entry.in_redis = InRedis::Subscribed;
                 outcome.has_gap = entry.resume();
                 outcome.callers = std::mem::take(&mut entry.callers);
-                for name in std::mem::take(&mut self.awaiting_memory) {
-                    self.schedule(name);
-                }
             }
-            Reply::Refused(fault) => {
+            Reply::Refused(_) => {
                 if entry.continuity == Continuity::Interrupted {
                     entry.continuity = Continuity::Refused;
                     outcome.has_gap = true;
                 }
                 outcome.callers = std::mem::take(&mut entry.callers);
                 if entry.is_wanted {
-                    // The next caller or connection tries again.
                     self.due.remove(name);
-                    if fault.has_code("OOM") {
-                        self.awaiting_memory.insert(name.clone());
-                    }
+                    self.refused.insert(name.clone());
                     return outcome;
                 }
             }
@@ -188,7 +182,7 @@ impl SubscriptionTable {
                 entry.continuity = Continuity::Interrupted;
             }
         }
-        self.awaiting_memory.clear();
+        self.refused.clear();
         self.due = self.entries.keys().cloned().collect();
     }
 
@@ -200,7 +194,7 @@ impl SubscriptionTable {
     }
 
     fn schedule(&mut self, name: TopicKey) {
-        self.awaiting_memory.remove(&name);
+        self.refused.remove(&name);
         let entry = &self.entries[&name];
         match (entry.is_wanted, entry.in_redis) {
             (true, InRedis::Absent) | (false, InRedis::Subscribed) => {
