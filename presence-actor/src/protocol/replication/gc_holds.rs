@@ -30,8 +30,8 @@ pub(crate) struct GcHolds {
 }
 
 impl State {
-    /// Holds recent origins for `time`, at most a day, because a node that
-    /// timed out may return with its data under a new origin.
+    /// Holds recent origins for `time`, at most a day, because a node that timed out may return with
+    /// its data under a new origin.
     pub(crate) fn hold_gc(&mut self, origin: Origin, time: Duration) {
         if self.gc_holds.released.contains_key(&origin) {
             return;

@@ -1,11 +1,10 @@
 //! Garbage collection of origins, so that restarts do not make version vectors grow.
 //!
 //! A node *retires* a Gone origin when it holds nothing from it but shared entries: no pending or
-//! logged operation, and no removal that it still has to repeat. Nodes report which
-//! origins in their vectors they have retired. A node *forgets* an origin when every peer that may
-//! return has retired it at the same sequence number. All of them have then applied all its
-//! operations, and none has an entry that could reappear. Retirement is permanent, so the order of
-//! the reports does not matter.
+//! logged operation, and no removal that it still has to repeat. Nodes report which origins in their
+//! vectors they have retired. A node *forgets* an origin when every peer that may return has retired
+//! it at the same sequence number. All of them have then applied all its operations, and none has an
+//! entry that could reappear. That stays true, so the order of the reports does not matter.
 //!
 //! Log records from before an origin was forgotten must not be kept. Otherwise a joining node that
 //! catches up from logs could receive an entry but never the removal that the forgotten origin
