@@ -164,6 +164,10 @@ fn without_a_leader_only_a_player_with_a_seat_on_that_node_gets_one() {
         let bob = ask(world, (node, table.clone()), "bob", 3);
         world.on(node, async move |_| drop(bob));
         let _cat = sit(world, leader, "cat", 3);
+        // A window keeps only a seat whose session has reached the other side.
+        world.until("the leader lists all", secs(1), |world| {
+            players(world, leader).len() == 3
+        });
         cut_off(world, node, OUTAGE);
         let began = world.now();
         for player in ["cat", "dan"] {
