@@ -103,6 +103,7 @@ async fn a_refused_subscription_harms_no_other_and_is_renewed_when_there_is_room
         assert_eq!(next(subscription).await, Some(Event::Gap { missed: None }));
     }
     proxy.set_subscribe_needs_memory(false);
+    set_maxmemory(&server, "0").await;
     for (topic, subscription) in [("chat", &mut chat), ("news", &mut news)] {
         until("it has subscribed again", async || {
             server.other(&["PUBLISH", topic, "second"]).await == redis::Value::Int(1)

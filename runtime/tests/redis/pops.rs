@@ -276,10 +276,8 @@ async fn a_pop_can_block_for_longer_than_one_redis_call() {
         let id = blocked_client(&server).await;
         server.other(&["CLIENT", "UNBLOCK", &id, "TIMEOUT"]).await;
     }
-    until("BLPOP has been sent three times", || async {
-        server.call_count("blpop").await >= 3
-    })
-    .await;
+    // Later releases of Redis count a blocking command only when it ends.
+    blocked_client(&server).await;
     server.other(&["RPUSH", "jobs", "one"]).await;
     assert_eq!(
         waiting.await.unwrap(),
