@@ -77,7 +77,8 @@ impl Proxy {
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 accepted.fetch_add(1, Ordering::Relaxed);
-                if refuses_next.swap(false, Ordering::Relaxed) {
+                // It may be up again, for another server, by the time that this one has answered.
+                if refuses_next.swap(false, Ordering::Relaxed) || *is_down.borrow() {
                     continue;
                 }
                 let Ok(upstream) =
