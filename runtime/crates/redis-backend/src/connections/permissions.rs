@@ -9,6 +9,7 @@ use headcount_presence::Error;
 use super::reply;
 use crate::backend::Backend;
 use crate::error::backend_error;
+use crate::topics::pubsub::acl_prefix_pattern;
 
 /// Commands as an ACL rule names them, by their minimum number of arguments. The manual's other
 /// commands are optional, or the start itself fails without them.
@@ -65,10 +66,7 @@ pub(crate) fn missing_channels(backend: &Backend) -> Error {
     ))
 }
 
-/// The rule that allows those channels and the application's. It cannot contain a zero byte or a space.
+/// The rule that allows those channels and the application's.
 pub(crate) fn channel_rule(key_prefix: &[u8]) -> String {
-    let is_literal = |byte: u8| byte.is_ascii_graphic() && !b"*[]\\".contains(&byte);
-    let printable = |byte: &u8| char::from(if is_literal(*byte) { *byte } else { b'?' });
-    let prefix: String = key_prefix.iter().map(printable).collect();
-    format!("&{prefix}*")
+    format!("&{}", acl_prefix_pattern(key_prefix))
 }

@@ -640,11 +640,17 @@ pub(crate) fn is_spurious_match(pattern: &[u8], topic: &[u8]) -> bool {
 }
 
 /// A pattern for the notifications of the presence topics whose keys have this prefix. An ACL rule
-/// must repeat a pattern literally, and cannot contain zero bytes or spaces, so `?` replaces them.
+/// must repeat a pattern literally.
 pub(super) fn presence_pattern(key_prefix: &[u8]) -> Bytes {
-    let pattern = [b"\0", &escape_glob(key_prefix)[..], b"*"].concat();
-    let printable = |byte: u8| if byte.is_ascii_graphic() { byte } else { b'?' };
-    pattern.into_iter().map(printable).collect()
+    acl_prefix_pattern(&[b"\0", key_prefix].concat()).into()
+}
+
+/// A pattern for all names with this prefix. An ACL rule cannot contain zero bytes or spaces, so `?`
+/// replaces them.
+pub(crate) fn acl_prefix_pattern(prefix: &[u8]) -> String {
+    let printable = |byte: u8| char::from(if byte.is_ascii_graphic() { byte } else { b'?' });
+    let pattern = escape_glob(prefix).into_iter().map(printable);
+    pattern.chain(['*']).collect()
 }
 
 /// Escapes text so that it matches only itself in a glob pattern.
