@@ -20,7 +20,6 @@ mod unused_files;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use headcount_cluster::primitives::knobs::Knob;
 use headcount_cluster::{NodeId, Origin, StoredIdentity, WallMs};
 
 pub use self::checkpoint::Checkpoint;
@@ -32,9 +31,10 @@ pub use self::unused_files::{FileOwner, SkipReason, UnusedFile};
 use super::State;
 use super::peers::Peer;
 use crate::format::journal::Journal;
+use crate::protocol::peers::expected_nodes::absence_limit;
 use crate::replica::Freshness;
 use crate::telemetry::uptime::Uptime;
-use crate::types::limits::{DISK_STALL_TIMEOUT, MAX_UNSAVED_BYTES, TOMBSTONE_RETENTION};
+use crate::types::limits::{DISK_STALL_TIMEOUT, MAX_UNSAVED_BYTES};
 
 #[derive(Debug, Default)]
 #[allow(clippy::struct_excessive_bools)] // they are independent
@@ -149,9 +149,7 @@ impl State {
         let has_unknown_peers = self.journal.is_some() && self.has_unknown_nodes() && is_recent;
         let awaits = is_joining
             || has_unknown_peers
-            || is_incomplete
-                && self.persistent_absence()
-                    < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION);
+            || is_incomplete && self.persistent_absence() < absence_limit();
         if std::mem::replace(&mut self.disk.awaits_files, awaits) && !awaits {
             self.replica.keyspace.deadlines.recheck_overdue();
         }

@@ -13,6 +13,7 @@ use crate::collections::blob::Blob;
 use crate::format::subscription_kind::SubscriptionKind;
 use crate::format::wire::{self, Frame, KnownVersions};
 use crate::protocol::atomic::{CallRequest, WaitRequest};
+use crate::protocol::peers::expected_nodes::absence_limit;
 use crate::protocol::peers::{CompareRequest, Handshake};
 use crate::protocol::{State, StateEvent};
 use crate::replica::store::authors::OriginStatus;
@@ -294,8 +295,9 @@ impl State {
             let uncontacted = up
                 .iter()
                 .filter(|(origin, _)| !self.peers.contains_key(origin));
+            let limit_ms = absence_limit().as_millis() as u64;
             let uncontacted: Vec<(NodeId, u64)> = uncontacted
-                .map(|(_, node)| (node.clone(), u64::MAX))
+                .map(|(_, node)| (node.clone(), limit_ms))
                 .chain(absent)
                 .collect();
             self.add_absent_nodes(uncontacted);
