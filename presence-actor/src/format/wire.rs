@@ -85,8 +85,8 @@ pub(crate) enum Frame {
         /// Nodes that are Down or timed out recently, and for how many milliseconds a joining node
         /// counts them too.
         absent: Vec<(NodeId, u64)>,
-        /// For how long a node that was removed with `FORGET` may still return.
-        forgotten_ms: u64,
+        /// Origins that may still be running, and for how many milliseconds they delay folds.
+        lost: Vec<(Origin, u64)>,
     },
     /// What the sender knows. `resync` asks the peer to push its own stream from there.
     Vector {
@@ -203,6 +203,8 @@ pub(crate) enum Frame {
     /// An operator has removed this node with `FORGET`.
     Forget {
         node: NodeId,
+        /// Its origins that were Down at the sender.
+        origins: Vec<Origin>,
     },
     /// `count` messages were dropped at this point, because the sender could not keep them. `None`
     /// means any topic.
@@ -739,7 +741,7 @@ mod tests {
                     gone: vec![],
                     up: vec![],
                     absent: vec![],
-                    forgotten_ms: 0,
+                    lost: vec![],
                 },
                 0,
             ),
@@ -832,6 +834,7 @@ mod tests {
             (
                 Frame::Forget {
                     node: NodeId::new("n").unwrap(),
+                    origins: vec![],
                 },
                 26,
             ),

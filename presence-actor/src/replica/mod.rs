@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use headcount_cluster::{HlcClock, Member, NodeId, Origin, WallMs};
 
+use self::compaction::lost_origins::LostOrigins;
 use self::reads::presence_queries::Indexer;
 use self::sessions::client_sessions::ClientSessions;
 use self::sessions::reconnect_windows::Losses;
@@ -82,6 +83,7 @@ pub struct Replica {
     pub(crate) early_erasures: Vec<EarlyErasure>,
     /// Gone origins whose ephemeral entries are still being dropped.
     pub(crate) pending_purge: VecDeque<OriginIx>,
+    pub(crate) lost_origins: LostOrigins,
     pub(crate) closed: bool,
     /// Counts only local writes, so that the numbers of several nodes can be summed.
     pub(crate) hot_keys: HotNames,
@@ -142,6 +144,7 @@ impl Replica {
             keyspace: Keyspace::new(seed),
             early_erasures: Vec::new(),
             pending_purge: VecDeque::new(),
+            lost_origins: LostOrigins::default(),
             closed: false,
             hot_keys: HotNames::default(),
             local_ops: 0,

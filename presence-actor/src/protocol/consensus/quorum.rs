@@ -310,11 +310,14 @@ impl State {
         if down.is_empty() && !was_voter && !was_missing && !was_held && !was_persistent {
             return Err(ForgetError::Unknown);
         }
-        self.record_forget();
+        self.record_forget(&down);
         let declare_gone = |origin| StateEvent::DeclareGone(origin, GoneReason::Forgotten);
-        self.events.extend(down.into_iter().map(declare_gone));
-        self.peers
-            .broadcast(Peer::is_linked, &Frame::Forget { node: node.clone() });
+        self.events.extend(down.iter().copied().map(declare_gone));
+        let frame = Frame::Forget {
+            node: node.clone(),
+            origins: down,
+        };
+        self.peers.broadcast(Peer::is_linked, &frame);
         self.consensus.needs_review = true;
         self.wake_atomic();
         Ok(())

@@ -25,20 +25,20 @@ pub(crate) struct GcHolds {
     released: BTreeMap<Origin, Uptime>,
     /// Gone origins, and until when they are recent.
     recent: BTreeMap<Origin, Uptime>,
-    /// Until when the last node that was removed with `FORGET` may turn out to be running.
-    forgotten_until: Uptime,
 }
 
 impl State {
     /// Holds recent origins for `time`, at most a day, because a node that timed out may return with
     /// its data under a new origin.
     pub(crate) fn hold_gc(&mut self, origin: Origin, time: Duration) {
+        let now = self.uptime.uptime();
+        self.replica.lost_origins.record(origin, now);
         if self.gc_holds.released.contains_key(&origin) {
             return;
         }
         let name = self.peers.get(&origin).map(|it| it.member.node.clone());
         self.gc_holds.names.extend(name.map(|name| (origin, name)));
-        let until = self.uptime.uptime().plus(time.min(absence_limit()));
+        let until = now.plus(time.min(absence_limit()));
         let held = self.gc_holds.holds.entry(origin).or_insert(until);
         *held = until.max(*held);
     }
@@ -65,6 +65,7 @@ impl State {
     /// A suspended member has returned, and takes part in garbage collection again.
     pub(crate) fn end_gc_hold(&mut self, origin: Origin) {
         self.gc_holds.holds.remove(&origin);
+        self.replica.lost_origins.remove(origin);
     }
 
     /// Whether this origin timed out and its node may still return.
@@ -116,19 +117,18 @@ impl State {
         .collect()
     }
 
-    /// Takes over from a peer how long origins remain recent, and a forgotten node may return. A node
+    /// Takes over from a peer how long origins remain recent or lost. A node
     /// that is ready keeps its own count, because an origin that was Gone on the other side of a
     /// partition may have run on this.
-    pub(crate) fn inherit_gc_periods(&mut self, gone: &[GoneOrigin], forgotten_ms: u64) {
+    pub(crate) fn inherit_gc_periods(&mut self, gone: &[GoneOrigin], lost: &[(Origin, u64)]) {
         if self.readiness.is_ready() {
             return;
         }
-        let time = Duration::from_millis(forgotten_ms).min(absence_limit());
-        let until = &mut self.gc_holds.forgotten_until;
-        *until = self.replica.uptime.uptime().plus(time).max(*until);
+        let now = self.uptime.uptime();
+        self.replica.lost_origins.inherit(lost, now);
         for it in gone {
             let time = Duration::from_millis(it.recent_ms).min(self.recent_time());
-            let until = self.uptime.uptime().plus(time);
+            let until = now.plus(time);
             let known = self.gc_holds.recent.entry(it.origin).or_insert(until);
             *known = until.min(*known);
         }
@@ -157,20 +157,12 @@ impl State {
                 && until.is_none_or(|until| *until > self.uptime.uptime())
     }
 
-    /// Records that an operator has run `FORGET`.
-    pub(crate) fn record_forget(&mut self) {
-        self.gc_holds.forgotten_until = self.uptime.uptime().plus(absence_limit());
-    }
-
-    /// Whether a node that was removed with `FORGET` may still return, because it was only cut off.
-    pub(crate) fn may_forgotten_node_return(&self) -> bool {
-        self.forgotten_node_ms() > 0
-    }
-
-    /// For how many milliseconds it may.
-    pub(crate) fn forgotten_node_ms(&self) -> u64 {
-        let time = self.gc_holds.forgotten_until.since(self.uptime.uptime());
-        time.as_millis() as u64
+    /// Records the origins of a node that an operator has removed, which may only be cut off.
+    pub(crate) fn record_forget(&mut self, origins: &[Origin]) {
+        let now = self.uptime.uptime();
+        for origin in origins {
+            self.replica.lost_origins.record(*origin, now);
+        }
     }
 
     /// For how many milliseconds a node that timed out may still return; zero for all others.
@@ -187,6 +179,7 @@ impl State {
     /// Removes expired holds.
     pub(crate) fn expire_gc_holds(&mut self) {
         let age = self.uptime.uptime();
+        self.replica.lost_origins.expire(age);
         let gc = &mut self.gc_holds;
         gc.holds.retain(|_, until| *until > age);
         gc.released.retain(|_, until| *until > age);

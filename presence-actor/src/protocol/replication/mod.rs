@@ -48,7 +48,7 @@ impl State {
         self.reset_link(member.origin());
         let known = self.vector_report_for(member.origin());
         let gone = self.gone_and_held();
-        let forgotten_ms = self.forgotten_node_ms();
+        let lost = self.lost_origins.report(self.uptime.uptime());
         let ready = self.is_advertised_ready();
         // The receiver uses these lists only if this node is ready, and they grow with the cluster
         // size.
@@ -81,7 +81,7 @@ impl State {
                 gone,
                 up,
                 absent,
-                forgotten_ms,
+                lost,
             });
             outbox.send(&receipt);
             outbox.enable_resumption(self.replica.limits.peer_queue_bytes);

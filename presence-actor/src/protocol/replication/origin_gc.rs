@@ -244,13 +244,8 @@ impl State {
             origin, applied, ..
         } = *self.origins.get(ix);
         let is_awaited = |peer: &Peer| !peer.up && !peer.has_retired(origin, applied);
-        // A counter must not be folded while the forgotten node may be incrementing it. A persistent
-        // cluster stores the time of `FORGET` for that.
-        let must_not_fold = self.may_forgotten_node_return()
-            && self.keyspace.references(ix)
-            && !self.has_persistence();
         self.peers.values().any(is_awaited)
-            || (self.may_absent_node_return() || must_not_fold) && self.is_recent_origin(origin)
+            || self.may_absent_node_return() && self.is_recent_origin(origin)
     }
 
     /// Whether an origin has no ephemeral entries and no pending operations here.

@@ -128,9 +128,9 @@ impl State {
                 gone,
                 up,
                 absent,
-                forgotten_ms,
+                lost,
             } => {
-                self.inherit_gc_periods(&gone, forgotten_ms);
+                self.inherit_gc_periods(&gone, &lost);
                 let gone = gone.iter().map(|it| (it.origin, it.held_ms)).collect();
                 self.handle_gone_list(gone, now);
                 self.handle_hello(from, &known, ready.then_some((up, absent)), now);
@@ -250,9 +250,9 @@ impl State {
             Frame::Slow(cause) => self.handle_slow(from, cause),
             Frame::Restored { at } => self.handle_restored(at),
             // A node that is Up here is not removed, whatever another node believes about it.
-            Frame::Forget { node } => {
+            Frame::Forget { node, origins } => {
                 // This node may already have removed it, or never have known it.
-                self.record_forget();
+                self.record_forget(&origins);
                 let _ = self.forget_node(&node);
             }
             // These have trailing data and are handled by the caller.

@@ -84,7 +84,7 @@ impl Replica {
         now: WallMs,
     ) {
         while self.can_fold()
-            && let Some(observed) = self.next_fold(key, field)
+            && let Some(observed) = self.next_fold(key, field, now)
         {
             let action = match field {
                 None => Action::Del {
@@ -101,7 +101,12 @@ impl Replica {
         }
     }
 
-    fn next_fold<'a>(&self, key: &[u8], field: Option<&'a [u8]>) -> Option<ObservedEntries<'a>> {
+    fn next_fold<'a>(
+        &self,
+        key: &[u8],
+        field: Option<&'a [u8]>,
+        now: WallMs,
+    ) -> Option<ObservedEntries<'a>> {
         let key_state = self.keyspace.keys.get(key)?;
         // A removal also removes all of its author's entries, and a `Del` affects more than the
         // string.
@@ -111,7 +116,7 @@ impl Replica {
         if field.is_none() && (key_state.is_mixed() || !key_state.expiry().is_empty()) {
             return None;
         }
-        let entries = self.foldable(register);
+        let entries = self.foldable(register, now);
         // A partial erasure must come after the previous one and before the last increment. Nodes
         // number an erasure of real increments differently, so no fold can follow one.
         let has_room = |tag: &Tag, count: &Contribution| {
@@ -155,8 +160,12 @@ impl Replica {
     }
 
     /// The earliest contributions of dormant origins, up to the first whose origin may be dormant
-    /// elsewhere but is not here.
-    fn foldable<'a>(&self, register: &'a Register) -> Vec<(&'a Tag, &'a Contribution)> {
+    /// elsewhere but is not here, or that a lost node may continue or fold.
+    fn foldable<'a>(
+        &self,
+        register: &'a Register,
+        now: WallMs,
+    ) -> Vec<(&'a Tag, &'a Contribution)> {
         // A removal cannot erase a contribution and keep a value that the same origin wrote
         // earlier.
         let values = register
@@ -176,9 +185,14 @@ impl Replica {
             .filter(|(tag, _)| is_eligible(tag))
             .collect();
         entries.sort_unstable_by_key(|(tag, _)| self.origins.write_order(tag));
+        let is_settled = |tag: &Tag| {
+            let origin = self.origins.name(tag.origin);
+            self.origins.is_dormant(tag.origin)
+                && !self.lost_origins.delays_fold(origin, tag.stamp, now)
+        };
         entries
             .into_iter()
-            .take_while(|(tag, _)| self.origins.is_dormant(tag.origin))
+            .take_while(|(tag, _)| is_settled(tag))
             .take(Knob::FoldedContributions.cap(MAX_FOLDED_CONTRIBUTIONS))
             .collect()
     }

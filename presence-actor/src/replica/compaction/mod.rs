@@ -2,3 +2,4 @@
 
 mod folding;
 mod gone_origins;
+pub(crate) mod lost_origins;

@@ -6,8 +6,10 @@
 //!
 //! - `case`: the cluster and the outage of a seed; `script`: the timeline and its violations
 //! - the clients, each with its properties: `readers`, `players` and `keys`
+//! - `counters`: a run of its own, with much longer partitions
 
 mod case;
+mod counters;
 mod keys;
 mod players;
 mod readers;

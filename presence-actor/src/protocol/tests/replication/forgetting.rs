@@ -214,7 +214,7 @@ fn a_lasting_counter_keeps_neither_origins_nor_contributions() {
 fn origins_level_off_although_a_machine_is_lost_every_day() {
     let mut world = World::new(3);
     let mut sizes = Vec::new();
-    for period in 1..=12 {
+    for period in 1..=24 {
         let lost = vec![(Origin(period), TOMBSTONE_RETENTION.as_millis() as u64)];
         let frame = wire::encode(&Frame::Gone {
             gone: lost,
@@ -238,8 +238,12 @@ fn origins_level_off_although_a_machine_is_lost_every_day() {
             world.nodes[0].keyspace.tombstones.len(),
         ]);
     }
-    assert_eq!(world.get_on_all("count").unwrap(), "36");
-    assert!(sizes[6..].iter().flatten().all(|it| *it <= 12), "{sizes:?}");
+    assert_eq!(world.get_on_all("count").unwrap(), "72");
+    // Contributions are kept for ten days, which are fourteen periods.
+    let is_level = |[origins, contributions, tombstones]: &[usize; 3]| {
+        *origins <= 12 && *contributions <= 3 * 15 && *tombstones <= 12
+    };
+    assert!(sizes[18..].iter().all(is_level), "{sizes:?}");
     world.check_invariants();
 }
 

@@ -184,6 +184,7 @@ fn rare_frames() -> Vec<Frame> {
         Frame::LeaseReply,
         Frame::Forget {
             node: member(7, 1).node,
+            origins: vec![member(7, 1).origin()],
         },
         Frame::Missed {
             topic: Some(Blob::from(&b"chat"[..])),
@@ -587,7 +588,7 @@ fn a_vector_with_the_maximum_sequence_number_does_not_panic() {
             gone: vec![],
             up: vec![],
             absent: vec![],
-            forgotten_ms: 0,
+            lost: vec![],
         }
     };
     for frame in [
