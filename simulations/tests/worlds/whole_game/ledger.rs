@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use super::promises::Promises;
 use super::server::Request;
 use super::sides::Sides;
-use super::{awards, chat, guilds, parties};
+use super::{awards, chat, guilds, parties, scoreboards};
 
 #[derive(Default)]
 pub(super) struct Ledger {
@@ -22,6 +22,7 @@ pub(super) struct Ledger {
     pub(super) deposits: Vec<guilds::DepositRecord>,
     /// Each battle and its winner, as a player has seen them.
     pub(super) results: Vec<(String, String)>,
+    pub(super) rounds: Vec<scoreboards::Round>,
     pub(super) tickets: Vec<parties::TicketRecord>,
     /// How many owners each lock or actor has had.
     owners: BTreeMap<String, u64>,

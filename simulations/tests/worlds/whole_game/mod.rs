@@ -5,7 +5,7 @@
 //! - `server`: the game server; `connection`: a player's calls to it
 //! - `ledger`: what the players have seen; `sides`: who was on the smaller side of a partition
 //! - the features, each with its properties: `logins`, `chat`, `parties`, `matches`, `awards`,
-//!   `locks`, `guilds`, and `uploads`, which fills the memory
+//!   `locks`, `guilds`, `scoreboards`, and `uploads`, which fills the memory
 //! - `sick_node`: the calls beside a node that is sick but not dead, also in runs of their own
 //! - `baseline`: the keys that may remain; `sweep`: runs the seeds, and reports
 
@@ -22,6 +22,7 @@ mod logins;
 mod matches;
 mod parties;
 mod promises;
+mod scoreboards;
 mod server;
 mod setup;
 mod sick_node;
@@ -83,6 +84,7 @@ fn play(setup: Setup, plan: &FaultPlan) -> Result<Counts, Failure> {
             guilds::check_availability(setup);
         })
         .at_end("each error is accurate", |_| guilds::check_errors())
+        .at_end("no answered call is undone", scoreboards::check)
         .at_end("every server can take the lock", locks::check)
         .at_end("a ticket has at most one match", |_| parties::check())
         .at_end("an award counts once", awards::check)
@@ -107,6 +109,7 @@ async fn run_players(client: Client, setup: Setup, promises: Promises) -> Server
         awards::play(&client),
         locks::play(&client),
         guilds::play(&client),
+        scoreboards::play(&client),
         Box::pin(uploads::play(&client, setup)),
     );
     Ok(())

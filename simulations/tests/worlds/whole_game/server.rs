@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::ledger::ledger;
+use super::scoreboards::{NewSheet, OldSheet, scoreboards};
 use super::setup::{Scenario, Setup};
 use super::{guilds, matches, uploads};
 use crate::inspect::secs;
@@ -27,13 +28,25 @@ pub(super) async fn serve(server: Server, setup: Setup) -> ServerResult {
     let node = server.node();
     node.ready().await?;
     let backups = setup.backup_nodes();
-    let _guilds = if setup.scenario == Scenario::NewVersion && server.start() > 1 {
+    let is_upgraded = setup.scenario == Scenario::NewVersion && server.start() > 1;
+    let _guilds = if is_upgraded {
         guilds::guilds::<1>(node)
             .backup_nodes(backups)
             .host()
             .await?
     } else {
         guilds::guilds::<0>(node)
+            .backup_nodes(backups)
+            .host()
+            .await?
+    };
+    let _scoreboards = if is_upgraded {
+        scoreboards::<NewSheet>(node)
+            .backup_nodes(backups)
+            .host()
+            .await?
+    } else {
+        scoreboards::<OldSheet>(node)
             .backup_nodes(backups)
             .host()
             .await?
