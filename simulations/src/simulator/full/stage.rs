@@ -44,8 +44,11 @@ impl Stage for World {
     fn inject(&mut self, fault: &Fault) {
         let happened = match *fault {
             Fault::Start { node } => self.boot_machine(node),
-            Fault::Crash { node } => self.crash_machine(node),
-            Fault::PowerOff { node } => self.power_off_machine(node),
+            // A plan's node counts as stopped from the start of its leave.
+            Fault::Crash { node } => self.machines[node].is_started() && self.crash_machine(node),
+            Fault::PowerOff { node } => {
+                self.machines[node].is_started() && self.power_off_machine(node)
+            }
             Fault::Leave { node } => self.start_leave(node),
             Fault::Pause { node } => {
                 self.machines[node].is_started() && self.set_paused(node, true)

@@ -272,7 +272,7 @@ impl World {
     #[track_caller]
     pub fn pause(&mut self, name: &str) {
         let index = self.index(name);
-        assert!(self.machines[index].is_started(), "{name} is not running");
+        assert!(self.has_process(index), "{name} is not running");
         self.set_paused(index, true);
     }
 

@@ -342,3 +342,19 @@ fn a_server_that_uses_a_value_from_another_thread_is_detected() {
         "{message}"
     );
 }
+
+#[test]
+fn a_node_that_is_leaving_can_be_paused_and_killed() {
+    for kill in [World::crash, World::power_off] {
+        Simulation::new(1).run(|world| {
+            world.start_all();
+            world.begin_leave("n1");
+            world.pause("n1");
+            world.run_for(SECOND);
+            assert!(!world.is_stopped("n1"));
+            kill(world, "n1");
+            assert!(world.is_stopped("n1"));
+            world.start("n1");
+        });
+    }
+}

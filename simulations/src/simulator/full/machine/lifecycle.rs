@@ -197,25 +197,25 @@ impl World {
         has_begun
     }
 
-    /// Kills a machine's process. Returns `false` if none was running.
+    /// Kills a machine's process, which may be leaving. Returns `false` if there was none.
     pub(crate) fn crash_machine(&mut self, index: usize) -> bool {
-        let is_started = self.machines[index].is_started();
-        if is_started {
+        let has_process = self.has_process(index);
+        if has_process {
             self.record_action_of(index, "crashes");
             self.end_process(index);
         }
-        is_started
+        has_process
     }
 
-    /// Powers off a machine. Returns `false`, and does nothing, if no process was running.
+    /// Powers off a machine. Returns `false`, and does nothing, if it has no process.
     pub(crate) fn power_off_machine(&mut self, index: usize) -> bool {
-        let is_started = self.machines[index].is_started();
-        if is_started {
+        let has_process = self.has_process(index);
+        if has_process {
             self.record_action_of(index, "loses power");
             self.fabric.set_powered_off(index, true);
             self.end_process(index);
         }
-        is_started
+        has_process
     }
 
     /// Pauses or resumes a process. Returns whether its state changed.
