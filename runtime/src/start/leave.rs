@@ -117,11 +117,13 @@ async fn leave_cluster(
     let is_mailbox_drained = actor.mark_mailbox();
     let withdrawn = actor.withdraw().await;
     let last = dispatcher.last_request();
+    services.calls.close();
+    let are_answered = || dispatcher.has_finished(last) && services.calls.is_empty();
     let acked = || shared.read(|state, _| state.acked_interest_version());
     let is_withdrawn = || withdrawn.is_none_or(|version| acked() >= version);
     // Reserve some time for the calls in case a handler hangs.
     wait_until(finished_by - FINISH_DEADLINE / 4, || {
-        is_withdrawn() && dispatcher.has_finished(last) && is_mailbox_drained()
+        is_withdrawn() && are_answered() && is_mailbox_drained()
     })
     .await;
     if !is_mailbox_drained() {

@@ -46,6 +46,9 @@ pub struct NodeServices {
     pub(crate) threads: Threads,
     /// Tracks the hosts that have not finished handing over.
     pub(crate) hosts: TaskTracker,
+    /// Tracks the calls to actors, which have no pending request between their attempts. A leave closes it,
+    /// and waits for those that it has.
+    pub calls: TaskTracker,
     /// Tracks the tasks that hold one-way messages for moving actors.
     pub(crate) forwarders: TaskTracker,
     /// Cancelled when a leave can wait no longer for those tasks.
@@ -92,6 +95,7 @@ impl NodeServices {
             dispatcher,
             threads,
             hosts: TaskTracker::new(),
+            calls: TaskTracker::new(),
             forwarders: TaskTracker::new(),
             forwarding_ended: CancellationToken::new(),
             handover_timeout: Mutex::default(),

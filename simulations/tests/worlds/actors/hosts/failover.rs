@@ -347,6 +347,31 @@ fn keys_without_an_actor_are_deleted_after_a_crash() {
 }
 
 #[test]
+fn a_host_that_leaves_answers_the_asks_that_it_has_begun() {
+    for seed in seeds(0..6) {
+        run_scenario(cluster(seed), |world| {
+            let ids: Vec<String> = (0..12).map(|id| id.to_string()).collect();
+            let hosts: Vec<_> = ids.iter().map(|id| create(world, id)[0]).collect();
+            let answers = spawn(world, hosts[0], async move |node| {
+                let actors: Vec<_> = ids.iter().map(|id| tallies(&node).get(id)).collect();
+                // These delay the handover, so that the asks' retries become rare.
+                let slow = join_all(actors.iter().map(|it| it.ask(TallyCommand::AddAfter(700))));
+                let leave_and_ask = async {
+                    tokio::time::sleep(secs(1) / 10).await;
+                    let calls = actors.iter().cycle().take(240);
+                    let asks = join_all(calls.map(|it| it.ask(TallyCommand::Add(1))));
+                    futures::join!(node.clone().leave(), asks).1
+                };
+                futures::join!(slow, leave_and_ask).1
+            });
+            let mut failures = wait_for_task(world, answers);
+            failures.retain(Result::is_err);
+            assert_eq!(failures.first(), None, "{} have failed", failures.len());
+        });
+    }
+}
+
+#[test]
 fn a_graceful_leave_loses_no_tell() {
     for seed in seeds(0..2) {
         run_scenario(cluster(seed), |world| {

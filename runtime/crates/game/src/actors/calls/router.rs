@@ -80,6 +80,8 @@ impl ActorRouter {
         value: &[u8],
     ) -> Result<Bytes, ActorError> {
         check_name("the actor id", id)?;
+        let calls = &self.kind.services.calls;
+        let _open = (!calls.is_closed()).then(|| calls.token());
         let (deadline, request) = (Instant::now() + self.timeout, call.encode(id, value));
         let (mut backoff, mut unknown) = (RETRY_BACKOFF, None);
         let mut unknown_retries = 0;
