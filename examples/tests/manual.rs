@@ -181,6 +181,7 @@ fn sources() -> String {
         "runtime/crates/game",
         "runtime/crates/locks",
         "runtime/crates/rooms",
+        "runtime/crates/rosters",
         "runtime/crates/redis-backend",
         "runtime/crates/redis-port",
         "runtime/crates/rpc",

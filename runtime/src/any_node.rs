@@ -2,6 +2,7 @@
 
 use headcount_presence::Error;
 use headcount_rooms::{Rooms, RoomsError};
+use headcount_rosters::Roster;
 use headcount_rpc::Requests;
 
 use crate::any_presence::AnyPresence;
@@ -11,7 +12,6 @@ use crate::data::{Counter, Hash, Key, Set};
 use crate::node::{Node, NodeBuilder, NodeError, StopReason};
 #[cfg(feature = "redis")]
 use crate::redis_node::RedisNode;
-use crate::roster::Roster;
 use crate::simulation;
 
 /// A node of a cluster or on Redis, whichever the setting `backend` says. One compiled server so runs
@@ -80,7 +80,7 @@ impl AnyNode {
     /// Like [`Node::roster`].
     pub fn roster<M>(&self, name: impl AsRef<str>) -> Roster<M> {
         match &self.0 {
-            Backend::Cluster(node) => node.roster_on(self.presence(), name.as_ref()),
+            Backend::Cluster(node) => node.roster_on(&self.presence(), name.as_ref()),
             #[cfg(feature = "redis")]
             Backend::Redis(node) => node.roster(name),
         }

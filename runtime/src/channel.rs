@@ -29,12 +29,12 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::platform::executor;
+use headcount_presence::api::json::{self, Codec};
 use headcount_presence::{Event, Presence as _, Result, Subscription};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::any_presence::AnyPresence;
-use crate::json::{self, Codec};
 
 /// A topic with messages of type `T`, from [`AnyNode::channel`](crate::AnyNode::channel). It is
 /// cheap to create and to clone, and does not keep its node running.

@@ -45,7 +45,6 @@ pub mod config;
 pub mod data;
 #[doc(hidden)] // for the CLI
 pub mod doctor;
-mod json;
 mod metrics;
 pub mod node;
 mod persistence;
@@ -53,7 +52,6 @@ mod persistence;
 mod redis_node;
 #[doc(hidden)] // for the CLI and the npm package
 pub mod relays;
-pub mod roster;
 mod server;
 pub mod service;
 #[doc(hidden)] // for the simulations
@@ -88,7 +86,8 @@ pub mod disk {
 
 #[doc(inline)]
 pub use api::{
-    matchmaking, membership, players, presence, pubsub, requests, rooms, tracking, transport,
+    matchmaking, membership, players, presence, pubsub, requests, rooms, roster, tracking,
+    transport,
 };
 pub use bytes::Bytes;
 pub use call::{Call, block_on};

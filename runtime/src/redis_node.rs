@@ -14,11 +14,13 @@ use std::sync::Arc;
 
 use headcount_cluster::MemberState;
 use headcount_presence::Error;
+use headcount_presence::api::json::Codec;
 use headcount_redis::{
     Membership, RedisBuilder, RedisMember, RedisMembers, RedisPresence, RedisStats,
 };
 use headcount_rooms::Application;
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
+use headcount_rosters::{Roster, RosterServices};
 use headcount_rpc::Requests;
 use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, dispatcher, warn};
@@ -26,9 +28,7 @@ use tracing::{Dispatch, dispatcher, warn};
 use crate::channel::Channel;
 use crate::config::Config;
 use crate::data::{Counter, Hash, Key, Set};
-use crate::json::Codec;
 use crate::node::{NodeBuilder, NodeError};
-use crate::roster::{Admission, RedisAdmission, Roster, RosterServices};
 
 impl NodeBuilder {
     /// Uses Redis instead of a cluster. Accepts a URL such as `redis://127.0.0.1:6379/0`, or a
@@ -88,20 +88,8 @@ impl RedisNodeBuilder {
             self.config.presence_limits(),
         )
         .await?;
-        let presence = &membership.presence;
-        let (process, runtime) = (
-            (presence.name(), presence.process_id()),
-            presence.runtime().clone(),
-        );
-        let spawn = move |task| drop(runtime.spawn(task));
         Ok(RedisNode {
-            rosters: RosterServices::new(
-                process,
-                &presence.clone().into(),
-                presence.stop_signal(),
-                spawn,
-            ),
-            admission: Arc::new(RedisAdmission::new(membership.presence.clone())),
+            rosters: RosterServices::on_redis(&membership.presence),
             inner: Arc::new(membership),
             namespaces: Arc::default(),
             codec: Arc::default(),
@@ -116,7 +104,6 @@ pub struct RedisNode {
     inner: Arc<Membership>,
     namespaces: Arc<Namespaces>,
     codec: Arc<Codec>,
-    admission: Arc<RedisAdmission>,
     rosters: Arc<RosterServices>,
 }
 
@@ -131,14 +118,7 @@ impl fmt::Debug for RedisNode {
 impl RedisNode {
     /// Like [`Node::roster`](crate::Node::roster).
     pub fn roster<M>(&self, name: impl AsRef<str>) -> Roster<M> {
-        let admission = Admission::Redis(Arc::clone(&self.admission));
-        Roster::new(
-            self.presence().into(),
-            admission,
-            &self.rosters,
-            &self.codec,
-            name.as_ref(),
-        )
+        self.rosters.roster(&self.codec, name.as_ref())
     }
 
     /// Like [`Node::channel`](crate::Node::channel).

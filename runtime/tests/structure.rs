@@ -30,7 +30,7 @@ const LAYERS: [(&str, &str); 7] = [
     ),
     (
         "runtime",
-        "call config persistence simulation any_presence json channel data roster node redis_node \
+        "call config persistence simulation any_presence channel data node redis_node \
          any_node service backup doctor metrics server start relays api",
     ),
     ("simulations", "shared simulator verification cli+main"),
@@ -359,7 +359,7 @@ fn the_redis_protocol_server_sees_the_store_through_one_file() {
 
 #[test]
 fn rosters_and_locks_do_not_use_the_game_crate() {
-    let folders = [src("runtime").join("roster"), src(LOCKS)];
+    let folders = [src("runtime/crates/rosters"), src(LOCKS)];
     for (file, code) in folders.iter().flat_map(|it| sources(it)) {
         assert!(!code.contains("headcount_game"), "{}", file.display());
     }

@@ -16,7 +16,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// The directories that contain the protocol's sources.
-const SOURCES: [&str; 3] = ["presence-actor/src", "cluster/src", "runtime/src/roster"];
+const SOURCES: [&str; 3] = [
+    "presence-actor/src",
+    "cluster/src",
+    "runtime/crates/rosters/src",
+];
 
 /// A source file, with its non-whitespace bytes and the offset of each.
 struct Source {

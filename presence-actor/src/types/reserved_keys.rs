@@ -272,16 +272,13 @@ pub const EVENTS_PREFIX: &str = "headcount:events:1:";
 
 // Topics of the Redis backend
 /// A node publishes here when it has followed a failover. What it has published until then went to
-/// the old primary, so subscribers get a gap. It does the same when it has restored its entries.
+/// the old primary, so subscribers get a gap. It does the same, with a message that is not empty,
+/// when it has restored its ephemeral entries, which concerns no roster.
 pub const FAILOVER_TOPIC: &[u8] = b"\0headcount:failover:1";
-/// The prefix of the channels that notify watchers of presence topics.
-pub const PRESENCE_TOPIC_PREFIX: &[u8] = b"\0headcount:presence:";
-/// The same for their offline marks.
-pub const MARKS_TOPIC_PREFIX: &[u8] = b"\0headcount:offline:1:";
-/// The same for kick orders.
-pub const KICKS_TOPIC: &[u8] = b"\0headcount:kicks:1";
-/// How a `presence_pattern` begins. Only such a pattern receives those notifications.
-pub const PRESENCE_PATTERN_PREFIX: &[u8] = b"?headcount:presence:";
+/// The prefix of the keys of rosters (format 2). Its hash tag is that of a single Redis' only part.
+pub const ROSTERS_PREFIX: &[u8] = b"headcount:2:{0}:";
+/// The prefix of their channels.
+pub const ROSTERS_TOPIC_PREFIX: &[u8] = b"\0headcount:2:{0}:";
 /// The broadcast topic. Its message format is version 1; a new format needs a new topic.
 pub const BROADCAST_TOPIC: &[u8] = b"\0headcount:all:1";
 pub const NODE_TOPIC_PREFIX: &str = "\0headcount:to:";

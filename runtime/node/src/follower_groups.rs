@@ -19,7 +19,7 @@ use crate::nodes::LEFT_MESSAGE;
 use crate::presence_handles::with_handle;
 use crate::rosters::{Meta, RosterName};
 use crate::steered_stream::Steered;
-use crate::streams::{spawn_steered, steered};
+use crate::streams::{spawn_steered, spawn_stream, steered};
 
 struct Group {
     /// `None` while it opens, which may wait for the index.
@@ -47,6 +47,22 @@ pub fn open_follower_group(roster: RosterName, stream: CallId) -> Result<(), Cod
             queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
             group.run(&queue, Group::forward).await;
             Ok(())
+        });
+        Ok(())
+    })
+}
+
+/// On Redis, loads the players of a member who is about to join. They are kept until `stream` is ended.
+#[napi]
+pub fn load_players(roster: RosterName, keys: Vec<Data>, stream: CallId) -> Result<(), CodedError> {
+    let opened = roster.open()?;
+    let players: Vec<_> = keys.into_iter().map(|key| key[..].into()).collect();
+    with_handle(roster.handle, |handle| {
+        let queue = Arc::clone(&handle.queue);
+        spawn_stream(stream, handle, async move {
+            let _loaded = opened.load_players(&players).await?;
+            queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
+            std::future::pending().await
         });
         Ok(())
     })

@@ -7,5 +7,6 @@ pub mod presence;
 pub mod pubsub;
 pub mod requests;
 pub mod rooms;
+pub mod roster;
 pub mod tracking;
 pub mod transport;

@@ -6,6 +6,7 @@ use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::str::FromStr;
 
+use headcount_presence::api::json;
 use headcount_presence::{Presence as _, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,7 +14,6 @@ use serde::de::DeserializeOwned;
 use super::{Key, parse_text};
 #[cfg(doc)]
 use crate::Error;
-use crate::json;
 
 /// A shared hash with fields of type `K` and values of type `V`, from
 /// [`AnyNode::hash`](crate::AnyNode::hash). It is cheap to create and to clone. If two servers write one

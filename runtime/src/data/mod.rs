@@ -38,13 +38,13 @@ use std::fmt::{self, Display};
 use std::str::FromStr;
 use std::sync::Arc;
 
+use headcount_presence::api::json::Codec;
 use headcount_presence::{Error, Presence as _, Result};
 
 pub use self::counter::Counter;
 pub use self::hash::Hash;
 pub use self::set::Set;
 use crate::any_presence::AnyPresence;
-use crate::json::Codec;
 
 /// A key, and the handle through which it is read and written.
 #[derive(Clone)]

@@ -29,7 +29,7 @@ pub(super) const OPTIONAL_GAUGES: &[(&str, &str, ReadOptional)] = &[
     (
         "headcount_unhandled_offline_marks",
         "Marked players in the rosters that this node reports to, and that no server handles.",
-        |node| node.rosters.unhandled_marks.count(),
+        |node| node.rosters.unhandled_marks(),
     ),
     #[cfg(feature = "resp")]
     (

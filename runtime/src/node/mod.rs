@@ -35,11 +35,13 @@ use headcount_game::services::NodeServices;
 use headcount_locks::Lock;
 use headcount_presence::actor::{ActorHandle, PresenceActor};
 use headcount_presence::api::handle::Shared;
+use headcount_presence::api::json::Codec;
 use headcount_presence::internal::{Condition, Health, Symptom};
 use headcount_presence::protocol::StartupWait;
 use headcount_presence::{Error, ImmediatePresence};
 use headcount_rooms::Application;
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
+use headcount_rosters::{Roster, RosterServices};
 use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{Dispatcher, Requests};
 use tokio::runtime::Handle;
@@ -57,9 +59,7 @@ use crate::any_presence::AnyPresence;
 use crate::channel::Channel;
 use crate::config::Config;
 use crate::data::{Counter, Hash, Key, Set};
-use crate::json::Codec;
 use crate::persistence::{DiskHandle, SyncTimes};
-use crate::roster::{Admission, Roster, RosterServices};
 
 #[doc(inline)]
 pub use headcount_cluster::{
@@ -135,7 +135,6 @@ pub struct Node {
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) services: Arc<NodeServices>,
     pub(crate) codec: Arc<Codec>,
-    pub(crate) admission: Admission,
     pub(crate) rosters: Arc<RosterServices>,
     pub(crate) client_budget: Arc<ClientBudget>,
     pub(crate) member_cache: Arc<MembershipCache>,
@@ -176,12 +175,15 @@ impl Node {
     /// Returns a handle to the players in a topic, such as a lobby or a room, each with metadata of
     /// type `M`.
     pub fn roster<M>(&self, name: impl AsRef<str>) -> Roster<M> {
-        self.roster_on(self.presence().into(), name.as_ref())
+        self.roster_on(&self.presence().into(), name.as_ref())
     }
 
-    pub(crate) fn roster_on<M>(&self, presence: AnyPresence, name: &str) -> Roster<M> {
-        let admission = self.admission.clone();
-        Roster::new(presence, admission, &self.rosters, &self.codec, name)
+    pub(crate) fn roster_on<M>(&self, presence: &AnyPresence, name: &str) -> Roster<M> {
+        if presence.is_simulated() {
+            (self.rosters).simulated_roster(&self.codec, name, presence.has_simulated_outages())
+        } else {
+            self.rosters.roster(&self.codec, name)
+        }
     }
 
     /// Returns a handle to a pub/sub topic with messages of type `T`.

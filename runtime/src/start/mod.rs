@@ -50,8 +50,8 @@ use crate::node::{Control, MembershipCache, Node, NodeBuilder, NodeError, StopRe
 use crate::persistence::{
     ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
 };
-use crate::roster::{Admission, RosterServices};
 use headcount_game::services::{NodeServices, Threads};
+use headcount_rosters::RosterServices;
 use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{ClusterTransport, Dispatcher};
 
@@ -241,7 +241,7 @@ fn start_roster_tasks(
     }
     let spawn = move |task| node_thread.spawn(move || task);
     let process = (me.node.whole(), me.origin().0);
-    RosterServices::new(process, &presence.clone().into(), stopped, spawn)
+    RosterServices::in_cluster(process, presence.clone(), stopped, spawn)
 }
 
 /// Runs the node from startup until it stops.
@@ -327,10 +327,6 @@ async fn run(
     let stopping = CancellationToken::new();
     let node_thread = Spawner::on_this_thread(stopping.clone());
     let rosters = start_roster_tasks(&me, &presence, node_thread, stopping.clone());
-    let admission = Admission::Cluster {
-        presence,
-        stopped: stopping.clone(),
-    };
     let _admitting = stopping.drop_guard();
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {
@@ -346,7 +342,6 @@ async fn run(
         services,
         namespaces: Arc::default(),
         codec: Arc::default(),
-        admission,
         rosters,
         #[cfg(feature = "resp")]
         resp: Arc::default(),

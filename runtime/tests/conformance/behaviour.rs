@@ -45,7 +45,7 @@ aspects! {
         Unsupported => "compile error: `RedisPresence` does not implement `Watching`",
     }
     /// What answers presence queries.
-    PresenceQueries { Indexed => "yes, from an index", WholeTopic => "yes, by reading the whole topic" }
+    PresenceQueries { Indexed => "yes, from an index", WholeTopic => "yes; all but `presences_of` read the whole topic" }
 }
 
 /// The behaviour of one backend.

@@ -279,6 +279,8 @@ pub fn builder() -> RedisBuilder {
 pub fn with_long_timers(options: RedisBuilder) -> RedisBuilder {
     options
         .lease(LEASE)
+        // Each test starts an empty Redis.
+        .settling_time(Duration::ZERO)
         .connect_timeout(DEADLINE)
         .command_timeout(DEADLINE)
 }

@@ -48,11 +48,11 @@ async fn until_deleted(node: &AnyNode, keys: &[&str]) {
     .await;
 }
 
+/// The roster in a cluster and on Redis, and the deadlines in a cluster.
 const LINGER_KEYS: &[&str] = &[
     "headcount:presence:table",
+    "headcount:2:{0}:r:table",
     "headcount:linger:1",
-    "headcount:lingering:1",
-    "headcount:lingering:1:24:headcount:presence:tableann",
 ];
 
 async fn a_dropped_session_keeps_its_seat_and_its_latest_metadata_until_its_player_returns(
@@ -80,7 +80,7 @@ async fn a_dropped_session_keeps_its_seat_and_its_latest_metadata_until_its_play
     while let Ok(update) = follower.try_recv() {
         assert!(update.gone.is_empty() && update.arrived.is_empty() && update.count == 1);
     }
-    until_deleted(&a, &LINGER_KEYS[1..]).await;
+    until_deleted(&a, &LINGER_KEYS[2..]).await;
 }
 
 async fn a_lingering_session_ends_with_its_time_and_leaves_nothing(a: AnyNode, b: AnyNode) {

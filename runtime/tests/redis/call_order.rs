@@ -8,6 +8,7 @@ use headcount::{Node, Presence as _, SocketEvent};
 use crate::clock::{fast_forward, skip};
 use crate::proxy::Proxy;
 use crate::redis_server::{DEADLINE, Server, next, until};
+use crate::stored_rosters::stored_players;
 
 async fn start(name: &str, options: RedisBuilder) -> RedisNode {
     Node::builder(name).redis(options).start().await.unwrap()
@@ -108,6 +109,22 @@ async fn the_order_survives_a_lost_connection() {
 
 #[macro_harness::needs_redis]
 #[tokio::test]
+async fn an_update_that_arrives_after_the_end_of_its_session_does_not_bring_it_back() {
+    let server = Server::start().await;
+    let proxy = Proxy::start(&server).await;
+    let presence = proxy.options().connect().await.unwrap();
+    let alice = presence.track("room", "alice", "").await.unwrap();
+
+    proxy.abandon_at("level 2");
+    alice.update("level 2").await.unwrap_err();
+    alice.end().await.unwrap();
+    proxy.release();
+    proxy.wait_for_cut().await;
+    assert_eq!(stored_players(&server, "room").await, 0);
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
 async fn a_call_behind_an_unanswered_drop_fails_without_being_sent() {
     let server = Server::start().await;
     let proxy = Proxy::start(&server).await;
@@ -130,14 +147,14 @@ async fn a_burst_of_metadata_is_sent_without_waiting_for_replies() {
     let players = (0..300).map(|player| presence.track("room", player.to_string(), ""));
     let players = try_join_all(players).await.unwrap();
 
-    let scripts = server.call_count("evalsha").await;
+    let writes = server.call_count("hget").await;
     proxy.hold_at("ready");
     for player in &players {
         player.set_meta("ready").unwrap();
     }
     let (list, ()) = tokio::join!(presence.presences("room"), async {
         until("all are sent", async || {
-            server.call_count("evalsha").await >= scripts + 300
+            server.call_count("hget").await >= writes + 300
         })
         .await;
         proxy.release();
@@ -148,16 +165,13 @@ async fn a_burst_of_metadata_is_sent_without_waiting_for_replies() {
 #[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_call_outlasts_its_timeout_while_earlier_removals_advance() {
-    const LOBBY: &str = "headcount:presence:lobby";
     let server = Server::start().await;
     let presence = server.presence("a").await;
     let players = (0..6_000).map(|player| presence.track("lobby", player.to_string(), ""));
     drop(try_join_all(players).await.unwrap());
 
-    let listed = async || -> usize {
-        redis::from_redis_value(server.other(&["HLEN", LOBBY]).await).unwrap()
-    };
-    let (length, ()) = tokio::join!(presence.hlen(LOBBY), async {
+    let listed = || stored_players(&server, "lobby");
+    let (count, ()) = tokio::join!(presence.presence_count("lobby"), async {
         for _ in 0..4 {
             // No script is in flight for more than two of these steps.
             let before = listed().await;
@@ -165,5 +179,5 @@ async fn a_call_outlasts_its_timeout_while_earlier_removals_advance() {
             skip(DEADLINE / 3).await;
         }
     });
-    assert_eq!(length, Ok(0));
+    assert_eq!(count.unwrap().players, 0);
 }

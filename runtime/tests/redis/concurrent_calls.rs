@@ -8,6 +8,7 @@ use tokio::task::LocalSet;
 
 use crate::proxy::Proxy;
 use crate::redis_server::{Server, next, until};
+use crate::stored_rosters::stored_players;
 
 fn publish(topic: &str, message: impl Into<String>) -> Command {
     Command::Publish {
@@ -26,7 +27,8 @@ async fn concurrent_calls_send_the_text_of_their_script_once() {
         let before = server.call_count("eval").await;
         let counts = try_join_all((0..300).map(|_| presence.incr("calls"))).await;
         assert!(counts.unwrap().is_sorted());
-        assert_eq!(server.call_count("eval").await - before, 1);
+        // The maintenance of rosters may send its script meanwhile.
+        assert!((1..=2).contains(&(server.call_count("eval").await - before)));
     }
     assert_eq!(presence.get("calls").await, Ok(Some("600".into())));
 }
@@ -114,8 +116,7 @@ async fn a_service_pipelines_consecutive_publishes_and_nothing_overtakes_them() 
             server.call_count("publish").await >= 50
         })
         .await;
-        let lobby = ["EXISTS", "headcount:presence:lobby"];
-        assert_eq!(server.other(&lobby).await, redis::Value::Int(0));
+        assert_eq!(stored_players(&server, "lobby").await, 0);
         proxy.release();
         let _alice = tracked.await.unwrap().unwrap();
 

@@ -11,6 +11,7 @@ use headcount::{Event, Presence as _};
 
 use crate::proxy::Proxy;
 use crate::redis_server::{SHORT_LEASE, Server, builder, next, until, with_long_timers};
+use crate::stored_rosters::stored_players;
 use crate::tracking::Room;
 
 const FAST_SYNC: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
@@ -245,7 +246,7 @@ async fn fail_over_under_load(
     let _bob = b.track("room", "bob", "").await.unwrap();
     room.until_it_shows(&["alice", "bob"]).await;
     until("the new primary has both", || async {
-        new.other(&["HLEN", "headcount:presence:room"]).await == redis::Value::Int(2)
+        stored_players(new, "room").await == 2
     })
     .await;
 }

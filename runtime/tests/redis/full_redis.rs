@@ -5,8 +5,7 @@ use headcount::{Event, Presence as _};
 use crate::failover::gaps_before;
 use crate::proxy::Proxy;
 use crate::redis_server::{SHORT_LEASE, Server, next, until};
-
-const LOBBY: &str = "headcount:presence:lobby";
+use crate::stored_rosters::stored_players;
 
 async fn set_maxmemory(server: &Server, bytes: &str) {
     server.other(&["CONFIG", "SET", "maxmemory", bytes]).await;
@@ -27,7 +26,10 @@ async fn a_node_starts_and_removes_the_players_of_a_crashed_one() {
     // The deletion lets the script write to a full Redis.
     let expire = "redis.call('DEL', 'none') redis.call('ZADD', 'headcount:leases', 0, ARGV[1])";
     server.other(&["EVAL", expire, "0", &origin]).await;
-    until("alice is gone", async || sweeper.hlen(LOBBY).await == Ok(0)).await;
+    until("alice is gone", async || {
+        stored_players(&server, "lobby").await == 0
+    })
+    .await;
 
     let refused = sweeper.sadd("maps", "castle").await.unwrap_err();
     assert!(refused.to_string().contains("maxmemory"), "{refused}");
@@ -45,7 +47,10 @@ async fn players_leave_after_a_reconnect_and_refused_metadata_blocks_no_call() {
 
     alice.set_meta("new").unwrap();
     drop(bob);
-    until("bob is gone", async || presence.hlen(LOBBY).await == Ok(1)).await;
+    until("bob is gone", async || {
+        stored_players(&server, "lobby").await == 1
+    })
+    .await;
     let meta = async || presence.presences_of("lobby", "alice").await.unwrap()[0].clone();
     assert_eq!(meta().await.meta, "old");
     assert!(presence.track("lobby", "carol", "").await.is_err());
@@ -58,8 +63,9 @@ async fn players_leave_after_a_reconnect_and_refused_metadata_blocks_no_call() {
 async fn a_node_that_cannot_restore_its_entries_still_sweeps() {
     let server = Server::start().await;
     let presence = server.with_short_lease("a").await;
-    let _alice = presence.track("lobby", "alice", "").await.unwrap();
-    let bob = presence.track("lobby", "bob", "").await.unwrap();
+    let (alice, bob) = (presence.session(), presence.session());
+    alice.sadd("lobby", "alice").await.unwrap();
+    bob.sadd("lobby", "bob").await.unwrap();
     set_maxmemory(&server, "1").await;
     let former = server.origin("a").await.unwrap();
     server.revoke_lease("a").await;
@@ -70,13 +76,17 @@ async fn a_node_that_cannot_restore_its_entries_still_sweeps() {
 
     drop(bob);
     until("the entries of the former lease are gone", async || {
-        presence.hlen(LOBBY).await == Ok(0)
+        presence.scard("lobby").await == Ok(0)
     })
     .await;
     set_maxmemory(&server, "0").await;
     until("only alice is restored", async || {
-        let players = presence.presences("lobby").await.unwrap();
-        players.keys().eq(["alice"])
+        presence
+            .smembers("lobby")
+            .await
+            .unwrap()
+            .iter()
+            .eq(["alice"])
     })
     .await;
 }

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use crate::clock::skip;
 use crate::proxy::Proxy;
 use crate::redis_server::{DEADLINE, LEASE, Server, next};
+use crate::stored_rosters::add_unannounced;
 
 async fn start(name: &str, options: RedisBuilder) -> RedisNode {
     Node::builder(name).redis(options).start().await.unwrap()
@@ -23,16 +24,13 @@ async fn a_reload_after_a_gap_includes_the_changes_whose_messages_were_lost() {
     let (presence, room) = (node.presence(), node.roster::<()>("room"));
     let mut changes = presence.subscribe("changed").await.unwrap();
     for players in 1..5 {
-        assert_eq!(room.count().await, Ok(players - 1));
+        assert_eq!(room.list().await.unwrap().len(), players - 1);
         presence.presence_counts("room").await.unwrap();
-        // This write has no notification.
-        let field = format!("{}{players}", "0".repeat(32));
-        let join = ["HSET", "headcount:presence:room", &field, "null"];
-        server.other(&join).await;
+        add_unannounced(&server, "room", &players.to_string()).await;
         server.other(&["CLIENT", "KILL", "TYPE", "pubsub"]).await;
 
         assert!(matches!(next(&mut changes).await, Some(Event::Gap { .. })));
-        assert_eq!(room.count().await, Ok(players));
+        assert_eq!(room.list().await.unwrap().len(), players);
         let counts = presence.presence_counts("room").await.unwrap();
         assert_eq!(counts[0].players, players);
         assert_eq!(presence.publish("changed", "").await, Ok(1));

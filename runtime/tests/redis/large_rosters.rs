@@ -5,7 +5,7 @@ use headcount::backend::redis::RedisNode;
 use headcount::config::Limits;
 use headcount::{Error, Node, RedisPresence, Tracked};
 
-use crate::redis_server::{Server, until};
+use crate::redis_server::Server;
 
 /// Makes Redis close a connection whose replies exceed this size.
 async fn limit_replies(server: &Server, size: &str) {
@@ -34,7 +34,10 @@ async fn large_metadata_is_read_in_pages() {
     limit_replies(&server, "1mb").await;
 
     let scripts = server.call_count("evalsha").await;
-    assert_eq!(node.roster::<()>("online").count().await, Ok(1_000));
+    assert_eq!(
+        node.roster::<()>("online").list().await.unwrap().len(),
+        1_000
+    );
     let pages = server.call_count("evalsha").await - scripts;
     assert!(pages < 30, "{pages} round trips");
     let players = node.presence().presences("online").await.unwrap();
@@ -58,34 +61,6 @@ async fn many_names_are_counted_in_pages() {
     assert_eq!(count.unwrap().players, 6_000);
     let counts = node.presence().presence_counts("on").await;
     assert_eq!(counts.unwrap()[0].players, 6_000);
-}
-
-#[macro_harness::needs_redis]
-#[tokio::test]
-async fn many_changes_at_once_are_read_in_pages() {
-    let server = Server::start().await;
-    let node = start(&server).await;
-    let online = node.roster::<()>("online");
-    assert_eq!(online.count().await, Ok(0));
-    limit_replies(&server, "1mb").await;
-
-    let join = "for player = 1, 900 do
-        local field = string.rep('0', 32) .. player
-        redis.call('HSET', KEYS[1], field, string.rep('1', 5000))
-        redis.call('PUBLISH', '\\0' .. KEYS[1], field)
-    end";
-    let key = "headcount:presence:online";
-    server.other(&["EVAL", join, "1", key]).await;
-    until("all are listed", async || {
-        online.count().await.unwrap() == 900
-    })
-    .await;
-    let stats = server.info("stats").await;
-    // Redis 6.2 does not count them.
-    let is_broken = |line: &str| {
-        line.starts_with("client_output_buffer_limit_disconnections") && !line.ends_with(":0")
-    };
-    assert!(!stats.lines().any(is_broken), "{stats}");
 }
 
 #[macro_harness::needs_redis]

@@ -7,6 +7,7 @@ use headcount::{Presence, RedisPresence, Values};
 use crate::clock::skip;
 use crate::proxy::Proxy;
 use crate::redis_server::{DEADLINE, SHORT_LEASE, Server, next, until};
+use crate::stored_rosters::PREFIX;
 
 pub(crate) async fn sorted_members(presence: &RedisPresence, key: &str) -> Vec<bytes::Bytes> {
     let mut members: Vec<_> = presence.smembers(key).await.unwrap().to_vec();
@@ -126,12 +127,12 @@ async fn a_dead_nodes_entries_are_removed_and_other_entries_stay() {
     assert_eq!(other.exists(["players"]).await, Ok(0));
     other.leave().await.unwrap();
     let mut left = server.ownership_keys().await;
-    left.retain(|key| !key.starts_with("headcount:lost:"));
+    left.retain(|key| !key.starts_with("headcount:lost:") && !key.starts_with(PREFIX));
     left.sort();
     assert_eq!(
         left,
-        ["headcount:run", "headcount:seq"],
-        "nothing is left of owners but the clock"
+        ["headcount:nodes", "headcount:run", "headcount:seq"],
+        "nothing is left of owners but the format and the clock"
     );
 }
 
@@ -182,9 +183,9 @@ async fn sessions_end_at_once_and_without_a_heartbeat_for_each() {
     let server = Server::start().await;
     let a = server.presence("a").await;
     // Only three things write the lease table, once each: acquiring the lease, identifying the
-    // Redis process, and the first heartbeat.
+    // Redis process, and the first heartbeat. The registration for rosters adds a deadline.
     until("the first heartbeat", || async {
-        server.call_count("zadd").await == 3
+        server.call_count("zadd").await == 4
     })
     .await;
     for _ in 0..10 {
@@ -196,7 +197,7 @@ async fn sessions_end_at_once_and_without_a_heartbeat_for_each() {
         })
         .await;
     }
-    assert_eq!(server.call_count("zadd").await, 3);
+    assert_eq!(server.call_count("zadd").await, 4);
 }
 
 #[macro_harness::needs_redis]

@@ -24,6 +24,15 @@ enum Gate {
     Abandoned,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stall {
+    Begun,
+    /// The connections continue.
+    Resumed,
+    /// They are closed for their nodes, but their requests arrive later.
+    Cut,
+}
+
 /// The gate to apply to the next connection that sends the given text.
 type Rule = Arc<Mutex<Option<(&'static str, Gate)>>>;
 
@@ -40,7 +49,20 @@ pub(crate) struct Proxy {
     accepted: Arc<AtomicUsize>,
     refuses_next: Arc<AtomicBool>,
     is_down: watch::Sender<bool>,
+    stall: watch::Sender<Stall>,
 }
+
+/// What decides how a connection's requests are forwarded.
+struct RequestControls {
+    rule: Rule,
+    idle: watch::Receiver<Duration>,
+    released: watch::Receiver<bool>,
+    stall: watch::Receiver<Stall>,
+    denies_oom: Arc<AtomicBool>,
+}
+
+/// How long after a stall the requests of a closed connection arrive. Most of their sessions have ended by then.
+const LATE_DELIVERY: Duration = Duration::from_secs(12);
 
 impl Proxy {
     pub(crate) async fn start(server: &Server) -> Self {
@@ -60,11 +82,15 @@ impl Proxy {
             Arc::new(AtomicUsize::new(0)),
         );
         let refuses_next = Arc::new(AtomicBool::new(false));
-        let is_down = watch::Sender::new(false);
+        let (is_down, stall) = (
+            watch::Sender::new(false),
+            watch::Sender::new(Stall::Resumed),
+        );
         let denies_oom = Arc::new(AtomicBool::new(false));
         let proxy = Self {
             denies_oom: Arc::clone(&denies_oom),
             is_down: is_down.clone(),
+            stall: stall.clone(),
             port,
             upstream_port,
             rule: Arc::clone(&rule),
@@ -78,7 +104,10 @@ impl Proxy {
             while let Ok((client, _)) = listener.accept().await {
                 accepted.fetch_add(1, Ordering::Relaxed);
                 // It may be up again, for another server, by the time that this one has answered.
-                if refuses_next.swap(false, Ordering::Relaxed) || *is_down.borrow() {
+                if refuses_next.swap(false, Ordering::Relaxed)
+                    || *is_down.borrow()
+                    || *stall.borrow() == Stall::Begun
+                {
                     continue;
                 }
                 let Ok(upstream) =
@@ -89,15 +118,15 @@ impl Proxy {
                 let ((client_read, client_write), (upstream_read, upstream_write)) =
                     (client.into_split(), upstream.into_split());
                 let gate = watch::Sender::new(Gate::Open);
-                let requests = forward_requests(
-                    client_read,
-                    upstream_write,
-                    Arc::clone(&rule),
-                    gate.clone(),
-                    idle.subscribe(),
-                    released.subscribe(),
-                    Arc::clone(&denies_oom),
-                );
+                let controls = RequestControls {
+                    rule: Arc::clone(&rule),
+                    idle: idle.subscribe(),
+                    released: released.subscribe(),
+                    stall: stall.subscribe(),
+                    denies_oom: Arc::clone(&denies_oom),
+                };
+                let requests =
+                    forward_requests(client_read, upstream_write, gate.clone(), controls);
                 let replies = forward_replies(
                     upstream_read,
                     client_write,
@@ -112,7 +141,7 @@ impl Proxy {
                         biased;
                         true = async { is_down.wait_for(|it| *it).await.is_ok() } => {}
                         () = &mut replies => {}
-                        is_idle = requests => if !is_idle { replies.await },
+                        must_close = requests => if !must_close { replies.await },
                     }
                 });
             }
@@ -139,6 +168,12 @@ impl Proxy {
     /// While it is down, it closes every connection.
     pub(crate) fn set_down(&self, is_down: bool) {
         self.is_down.send_replace(is_down);
+    }
+
+    /// During a stall, it delays all requests and refuses new connections. Redis sees no connection close, as
+    /// with a lost host.
+    pub(crate) fn set_stall(&self, stall: Stall) {
+        self.stall.send_replace(stall);
     }
 
     /// Makes a full Redis refuse `SUBSCRIBE`, as only some releases do, by sending `DECR` instead.
@@ -186,19 +221,36 @@ impl Proxy {
     }
 }
 
-/// Forwards requests until they end. Returns whether the connection must be closed because it is
-/// idle.
+/// Forwards requests until they end. Returns whether the connection must be closed at once.
 async fn forward_requests(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    rule: Rule,
     gate: watch::Sender<Gate>,
-    mut idle: watch::Receiver<Duration>,
-    mut released: watch::Receiver<bool>,
-    denies_oom: Arc<AtomicBool>,
+    controls: RequestControls,
 ) -> bool {
+    let RequestControls {
+        rule,
+        mut idle,
+        mut released,
+        mut stall,
+        denies_oom,
+    } = controls;
     let mut bytes = vec![0; 64 * 1024];
     loop {
+        if *stall.borrow_and_update() == Stall::Begun {
+            let mut held = Vec::new();
+            let has_closed = tokio::select! {
+                _ = from.read_to_end(&mut held) => true,
+                _ = stall.wait_for(|it| *it != Stall::Begun) => false,
+            };
+            if has_closed || *stall.borrow() == Stall::Cut {
+                tokio::spawn(deliver_late(to, held, stall));
+                return true;
+            }
+            if to.write_all(&held).await.is_err() {
+                return false;
+            }
+        }
         let idle_timeout = *idle.borrow_and_update();
         let length = tokio::select! {
             read = from.read(&mut bytes) => match read {
@@ -207,6 +259,7 @@ async fn forward_requests(
             },
             () = tokio::time::sleep(idle_timeout) => return true,
             Ok(()) = idle.changed() => continue,
+            Ok(()) = stall.changed() => continue,
         };
         let has = |text: &str| {
             bytes[..length]
@@ -228,6 +281,14 @@ async fn forward_requests(
             return false;
         }
     }
+}
+
+async fn deliver_late(mut to: OwnedWriteHalf, held: Vec<u8>, mut stall: watch::Receiver<Stall>) {
+    drop(stall.wait_for(|it| *it != Stall::Begun).await);
+    tokio::time::sleep(LATE_DELIVERY).await;
+    drop(to.write_all(&held).await);
+    // A close with unread replies would discard the requests.
+    tokio::time::sleep(LATE_DELIVERY / 10).await;
 }
 
 async fn forward_replies(

@@ -4,13 +4,10 @@ use futures::future::try_join_all;
 use headcount::{Presence as _, RedisPresence, Tracked};
 
 use crate::ownership::wait_for_sweep;
-use crate::redis_server::{Server, until};
+use crate::redis_server::Server;
+use crate::stored_rosters::stored_players;
 
 const PLAYERS: u64 = 1_500;
-
-/// Each player's removal has a name and a description.
-const NOTIFICATIONS: u64 = 2 * PLAYERS;
-const LOBBY: &str = "headcount:presence:lobby";
 
 /// A node whose heartbeats are too rare to count among the scripts.
 async fn quiet_node(server: &Server) -> RedisPresence {
@@ -35,26 +32,19 @@ fn assert_batched(scripts: u64) {
 async fn ended_sessions_of_any_size_share_scripts() {
     let server = Server::start().await;
     let presence = quiet_node(&server).await;
-    let _stays = presence.track("lobby", "stays", "").await.unwrap();
-    let empty: Vec<_> = (0..PLAYERS).map(|_| presence.session()).collect();
-    let early = track(&presence, PLAYERS / 2, "").await;
-    let large = presence.session();
+    let sessions: Vec<_> = (0..2 * PLAYERS).map(|_| presence.session()).collect();
+    let owning = sessions.iter().step_by(2).zip(0..);
+    let writes = owning.map(|(session, number)| session.sadd("lobby", number.to_string()));
+    try_join_all(writes).await.unwrap();
     let members: Vec<String> = (0..1_200).map(|member| member.to_string()).collect();
-    large.sadd("members", &members).await.unwrap();
-    let late = track(&presence, PLAYERS / 2, "").await;
+    sessions[1_001].sadd("members", &members).await.unwrap();
+    let stays = presence.session();
+    stays.sadd("lobby", "stays").await.unwrap();
 
     let scripts = server.call_count("evalsha").await;
-    let notifications = server.call_count("publish").await;
-    drop((empty, early, large, late));
-    until("the players have left", || async {
-        presence.hlen(LOBBY).await == Ok(1)
-    })
-    .await;
+    drop(sessions);
+    assert_eq!(presence.scard("lobby").await, Ok(1));
     assert_batched(server.call_count("evalsha").await - scripts);
-    assert_eq!(
-        server.call_count("publish").await - notifications,
-        NOTIFICATIONS
-    );
     assert_eq!(presence.exists("members").await, Ok(0));
     let mut owners = server.ownership_keys().await;
     owners.retain(|key| key.starts_with("headcount:owned:"));
@@ -69,22 +59,20 @@ async fn a_graceful_leave_removes_many_players_with_each_script() {
     let _stays = other.track("lobby", "stays", "").await.unwrap();
     let _players = track(&leaving, PLAYERS, "").await;
     let scripts = server.call_count("evalsha").await;
-    let notifications = server.call_count("publish").await;
     leaving.leave().await.unwrap();
     assert_batched(server.call_count("evalsha").await - scripts);
-    assert_eq!(
-        server.call_count("publish").await - notifications,
-        NOTIFICATIONS
-    );
-    assert_eq!(other.hlen(LOBBY).await, Ok(1));
+    assert_eq!(stored_players(&server, "lobby").await, 1);
 }
 
 #[macro_harness::needs_redis]
 #[tokio::test]
-async fn a_sweep_removes_many_players_with_each_script() {
+async fn a_sweep_removes_many_entries_with_each_script() {
     let server = Server::start().await;
     let crashing = quiet_node(&server).await;
-    let _players = track(&crashing, PLAYERS, "").await;
+    let sessions: Vec<_> = (0..PLAYERS).map(|_| crashing.session()).collect();
+    let writes =
+        (sessions.iter().zip(0..)).map(|(it, number)| it.sadd("lobby", number.to_string()));
+    try_join_all(writes).await.unwrap();
     let origin = server.origin(crashing.name()).await.unwrap();
 
     // Its next heartbeat is minutes away, so this is like a crash.
@@ -94,7 +82,7 @@ async fn a_sweep_removes_many_players_with_each_script() {
     wait_for_sweep(&server, 1).await;
     // A script picks an origin and then its owners. Heartbeats do neither.
     assert_batched(server.call_count("srandmember").await / 2);
-    assert_eq!(sweeper.hlen(LOBBY).await, Ok(0));
+    assert_eq!(sweeper.scard("lobby").await, Ok(0));
 }
 
 #[macro_harness::needs_redis]

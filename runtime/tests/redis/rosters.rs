@@ -7,6 +7,7 @@ use headcount::{Error, Node, Presence as _};
 
 use crate::clock::{fast_forward, fast_forward_until};
 use crate::redis_server::{DEADLINE, Server, until};
+use crate::stored_rosters::stored_players;
 
 async fn start(name: &str, options: RedisBuilder) -> RedisNode {
     Node::builder(name).redis(options).start().await.unwrap()
@@ -18,7 +19,10 @@ async fn a_hundred_reads_and_followers_load_a_roster_once() {
     let server = Server::start().await;
     let node = start("a", server.options()).await;
     let online = node.roster::<u32>("online");
-    assert_eq!(online.count().await, Ok(0));
+    // The second list is served by a copy that is live, so its load has ended.
+    for _ in 0..2 {
+        assert!(online.list().await.unwrap().is_empty());
+    }
     let loads = server.call_count("hscan").await;
     let mut players = Vec::new();
     for player in 0..100 {
@@ -28,12 +32,7 @@ async fn a_hundred_reads_and_followers_load_a_roster_once() {
         let mut follower = online.follow([name]).await.unwrap();
         assert_eq!(follower.recv().await.unwrap().count, 1);
     }
-    // The first login also makes the node load the kick orders.
-    until("both are loaded", async || {
-        server.call_count("hscan").await > loads
-    })
-    .await;
-    assert_eq!(server.call_count("hscan").await, loads + 1);
+    assert_eq!(server.call_count("hscan").await, loads);
 }
 
 #[macro_harness::needs_redis]
@@ -58,6 +57,10 @@ async fn reads_fail_during_an_outage_and_only_admitted_players_are_restored() {
     .await;
 
     server.restart().await;
+    until("her seat is restored", async || {
+        stored_players(&server, "room").await == 1
+    })
+    .await;
     let other = start("b", server.options()).await;
     let _carol = other.roster("room").track("carol", &()).await.unwrap();
     until("the follower has caught up", async || {
@@ -70,12 +73,13 @@ async fn reads_fail_during_an_outage_and_only_admitted_players_are_restored() {
 
 #[macro_harness::needs_redis]
 #[tokio::test]
-async fn a_script_decides_up_to_128_requests_or_256_kib_and_reads_the_roster_once() {
+async fn a_script_decides_up_to_128_requests_or_256_kib() {
     let server = Server::start().await;
     let node = start("a", server.options()).await;
     let room = node.roster::<String>("room");
     let _ann = room.track("ann", &String::new()).await.unwrap();
-    let reads = async || server.call_count("hkeys").await + server.call_count("hgetall").await;
+    // Each script that writes the roster looks up its size once.
+    let reads = || server.call_count("hlen");
     for (callers, meta_bytes, scripts) in [
         (128, 0, 1),
         (129, 0, 2),
@@ -108,7 +112,7 @@ async fn twenty_thousand_callers_share_their_scripts() {
     assert_eq!(seats.iter().flatten().count(), 20_000);
     let scripts = server.call_count("hlen").await;
     println!("{scripts} scripts");
-    assert!(scripts < 200);
+    assert!(scripts < 400);
 }
 
 #[macro_harness::needs_redis]

@@ -15,7 +15,6 @@ macro_rules! script {
         concat!(
             include_str!("../../crates/redis-backend/src/lua/ownership.lua"),
             "\n",
-            include_str!("../../crates/redis-backend/src/lua/sessions.lua"),
             "\n",
             include_str!(concat!("../../crates/redis-backend/src/lua/", $name))
         )

@@ -203,21 +203,17 @@ async fn a_refusal_affects_only_its_topic_and_ends_with_a_gap() {
 #[macro_harness::needs_redis]
 #[tokio::test]
 async fn a_watcher_follows_thousands_of_leaves_without_reloading_the_topic() {
-    const KEY: &str = "headcount:presence:room";
     let (server, options) = Server::with_minimal_acl().await;
     let presence = options.connect().await.unwrap();
-    // These are too long for a notification to describe, so the watcher must read them.
     let players: Vec<String> = (0..3_000).map(|it| format!("{it:01000}")).collect();
-    let fields: Vec<String> = players.iter().map(|it| format!("{:032}{it}", 0)).collect();
-    let pairs: Vec<_> = fields.iter().map(|field| (field, "")).collect();
-    presence.hset_multiple(KEY, &pairs).await.unwrap();
+    let logins = players.iter().map(|it| presence.track("room", it, ""));
+    let mut sessions = try_join_all(logins).await.unwrap();
     let diffs = presence.watch_presences("room").await.unwrap();
     let mut room = Room(diffs, BTreeSet::new());
     room.until_it_shows(&players).await;
 
     let loads = server.call_count("hscan").await;
-    presence.hdel(KEY, &fields[500..]).await.unwrap();
+    sessions.truncate(500);
     room.until_it_shows(&players[..500]).await;
     assert_eq!(server.call_count("hscan").await, loads);
-    assert!(server.call_count("hmget").await > 0);
 }

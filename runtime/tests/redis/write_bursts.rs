@@ -13,9 +13,9 @@ use tokio::task::unconstrained;
 use crate::clock::fast_forward;
 use crate::proxy::Proxy;
 use crate::redis_server::{Server, until};
+use crate::stored_rosters;
 
 const BURST: usize = 1_500;
-const LOBBY: &str = "headcount:presence:lobby";
 
 /// A node whose heartbeats are rare, and whose scripts Redis has cached.
 async fn start() -> (Server, Proxy, RedisPresence) {
@@ -24,6 +24,7 @@ async fn start() -> (Server, Proxy, RedisPresence) {
     let direct = server.options().connect().await.unwrap();
     direct.hset("cached", "field", "").await.unwrap();
     direct.incr("count").await.unwrap();
+    drop(direct.track("cached", "ann", "").await.unwrap());
     let presence = proxy.options().connect().await;
     (server, proxy, presence.unwrap())
 }
@@ -34,18 +35,18 @@ async fn track_all(presence: &RedisPresence) -> Vec<Result<Tracked, Error>> {
 }
 
 async fn stored_players(server: &Server) -> usize {
-    redis::from_redis_value(server.other(&["HLEN", LOBBY]).await).unwrap()
+    stored_rosters::stored_players(server, "lobby").await
 }
 
 #[macro_harness::needs_redis]
 #[tokio::test]
 async fn reads_and_other_writes_overtake_a_burst_of_joins() {
     let (server, proxy, presence) = start().await;
-    proxy.hold_at(LOBBY);
+    proxy.hold_at(":r:lobby");
     let mut burst = pin!(track_all(&presence));
     assert!(poll!(&mut burst).is_pending());
     let (read, written, players, ()) = tokio::join!(
-        presence.hlen(LOBBY),
+        presence.hlen(stored_rosters::roster_key("lobby")),
         presence.hset("other", "field", ""),
         burst,
         async {
@@ -85,7 +86,8 @@ async fn queued_writes_fail_unsent_if_redis_stops_replying() {
     // The word must not occur in the text of a script, which a heartbeat may send meanwhile.
     proxy.hold_at("unanswered");
     let meta = |player| if player < BURST / 2 { "" } else { "unanswered" };
-    let tracked = (0..BURST).map(|player| presence.track("lobby", "alice", meta(player)));
+    let tracked =
+        (0..BURST).map(|player| presence.track("lobby", player.to_string(), meta(player)));
     let mut burst = pin!(unconstrained(join_all(tracked)));
     let held = until("the replies are held", || async {
         stored_players(&server).await > BURST / 2
@@ -99,7 +101,7 @@ async fn queued_writes_fail_unsent_if_redis_stops_replying() {
     assert!(error.contains("was not sent"), "{error}");
     proxy.release();
     until("all joins are undone", || async {
-        presence.hlen(LOBBY).await == Ok(0)
+        stored_players(&server).await == 0
     })
     .await;
 }

@@ -12,6 +12,7 @@ use futures::{Stream, StreamExt as _};
 use headcount_cluster::platform::executor;
 
 use super::changes::{Changes, Outdated};
+use super::count_copy::CopyReader;
 use super::feed::{Reader, View};
 use super::queries::{TOPICS_PER_SLICE, occupied_topics, query_built};
 use crate::api::handle::Shared;
@@ -29,19 +30,31 @@ use crate::types::error::Result;
 ///
 /// A node's streams of one prefix share a copy of its counts, and count as one of `max_watches`.
 pub struct CountUpdates {
-    reader: Reader<Counts>,
+    prefix: Blob,
+    reader: CountReader,
+}
+
+enum CountReader {
+    Replica(Reader<Counts>),
+    Copy(CopyReader),
 }
 
 /// The occupied topics, as the streams last read them.
 #[derive(Default)]
-struct Counts(BTreeMap<Bytes, Occupancy>);
+pub(super) struct Counts(pub(super) BTreeMap<Bytes, Occupancy>);
 
 impl CountUpdates {
     /// The index must be built before the stream is polled.
     pub(super) fn open(shared: &Arc<Shared>, prefix: Blob) -> Result<Self> {
         Ok(Self {
-            reader: Reader::open(shared, prefix)?,
+            reader: CountReader::Replica(Reader::open(shared, prefix.clone())?),
+            prefix,
         })
+    }
+
+    pub(super) fn of_copy(prefix: Blob, reader: CopyReader) -> Self {
+        let reader = CountReader::Copy(reader);
+        Self { prefix, reader }
     }
 
     /// Receives the next update, or `None` once the node has stopped. Cancel safe: dropping the
@@ -61,7 +74,10 @@ impl CountUpdates {
     /// The sum of the updates received so far, in the form of a first update.
     #[doc(hidden)] // for the Redis port, whose clients share one stream
     pub fn snapshot(&self) -> CountUpdate {
-        self.reader.snapshot()
+        match &self.reader {
+            CountReader::Replica(reader) => reader.snapshot(),
+            CountReader::Copy(reader) => reader.snapshot(),
+        }
     }
 }
 
@@ -69,14 +85,17 @@ impl Stream for CountUpdates {
     type Item = CountUpdate;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<CountUpdate>> {
-        self.get_mut().reader.poll_next(context.waker())
+        match &mut self.get_mut().reader {
+            CountReader::Replica(reader) => reader.poll_next(context.waker()),
+            CountReader::Copy(reader) => reader.poll_next(context.waker()),
+        }
     }
 }
 
 impl fmt::Debug for CountUpdates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CountUpdates")
-            .field("prefix", self.reader.name())
+            .field("prefix", &self.prefix)
             .finish_non_exhaustive()
     }
 }

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use headcount_cluster::platform::executor;
 
+use super::copies::Source;
 use super::feed::Reader;
-use super::player_stream::Source;
 use super::sessions::TopicSessions;
 use crate::api::handle::Shared;
 use crate::replica::presences::Diff;

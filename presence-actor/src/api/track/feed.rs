@@ -85,10 +85,6 @@ impl<V: View> Reader<V> {
         })
     }
 
-    pub(super) fn name(&self) -> &Blob {
-        &self.feed.name
-    }
-
     pub(super) fn poll_next(&mut self, waker: &Waker) -> Poll<Option<V::Item>> {
         self.poll_with(waker, |view, changes| match changes {
             Some(changes) => view.item_of(changes),

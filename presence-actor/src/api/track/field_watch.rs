@@ -10,7 +10,8 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use headcount_cluster::primitives::knobs::Knob;
 
-use super::player_stream::{LocalTopic, Source};
+use super::copies::Source;
+use super::player_stream::LocalTopic;
 use crate::api::handle::ClusterPresence;
 use crate::collections::blob::Blob;
 use crate::pubsub::Mailbox;

@@ -6,12 +6,14 @@
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use headcount_cluster::primitives::knobs::Knob;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::copies::Source;
 use super::player_changes::PlayerChanges;
+use super::player_stream::LocalTopic;
 use super::queries::{query, query_built};
 use crate::api::handle::Shared;
 use crate::collections::blob::Blob;
@@ -38,6 +40,9 @@ pub(super) struct Follower<T = ()> {
     has_reported: bool,
     key_bytes: usize,
     memory: IndexMemory,
+    source: Source,
+    /// The added players whom the source may still be reading. The next update must have them.
+    unread: Vec<Blob>,
 }
 
 #[derive(Default)]
@@ -49,13 +54,9 @@ pub(super) struct Followed<T> {
 
 impl<T: Default> Follower<T> {
     /// It queues `watcher_queue` invalidations, or `min_queue` if that is more.
-    pub(super) async fn open(
-        shared: &Arc<Shared>,
-        topic: &[u8],
-        keys: &[Blob],
-        min_queue: usize,
-    ) -> Result<Self> {
-        let hash_key = Blob::from(&topic_key(topic)[..]);
+    pub(super) async fn open(local: &LocalTopic, keys: &[Blob], min_queue: usize) -> Result<Self> {
+        let shared = local.presence.shared();
+        let hash_key = Blob::from(&topic_key(&local.topic)[..]);
         let (added, memory) = shared.write(|state, _| {
             let replica = &mut state.replica;
             (
@@ -73,6 +74,8 @@ impl<T: Default> Follower<T> {
             has_reported: false,
             key_bytes: 0,
             memory,
+            source: local.source.clone(),
+            unread: Vec::new(),
         };
         query(shared, |_| ()).await?;
         for slice in slices(keys) {
@@ -119,6 +122,7 @@ impl<T: Default> Follower<T> {
 
     pub(super) fn register(&mut self, keys: &[Blob]) -> Result<()> {
         let shared = self.shared.upgrade().ok_or(Error::Closed)?;
+        let mut added = Vec::new();
         shared.write(|state, _| {
             state.replica.check_follows(keys)?;
             let followers = state.replica.followers_mut(&self.hash_key);
@@ -126,15 +130,30 @@ impl<T: Default> Follower<T> {
                 if !self.reported.contains_key(key) {
                     self.key_bytes += memory_of(key);
                     let stored = followers.follow(key, self.id);
+                    added.extend(self.source.is_some().then(|| stored.clone()));
                     self.reported.insert(stored, Followed::default());
                 }
             }
             self.memory.set(self.key_bytes);
-            Ok(())
-        })
+            Ok::<_, Error>(())
+        })?;
+        self.source.as_ref().inspect(|it| it.follow(&added));
+        self.unread.append(&mut added);
+        Ok(())
+    }
+
+    /// Ready once the source has read the added players.
+    pub(super) fn poll_added(&mut self, waker: &Waker) -> Poll<()> {
+        while let Some((source, player)) = self.source.as_ref().zip(self.unread.last()) {
+            ready!(source.poll_read(player, waker));
+            self.unread.pop();
+        }
+        self.unread.shrink_to_fit();
+        Poll::Ready(())
     }
 
     pub(super) fn poll_next(&mut self, waker: &Waker) -> Poll<Option<PlayerChanges>> {
+        ready!(self.poll_added(waker));
         let mut changes = PlayerChanges {
             is_snapshot: !std::mem::replace(&mut self.has_reported, true),
             ..PlayerChanges::default()
@@ -205,6 +224,7 @@ impl<T: Default> Follower<T> {
 
 impl<T> Follower<T> {
     fn unregister(&self, keys: &[Blob]) {
+        self.source.as_ref().inspect(|it| it.unfollow(keys));
         let Some(shared) = self.shared.upgrade() else {
             return;
         };

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use super::follower::{Follower, slices};
 use super::player_changes::PlayerChanges;
-use super::player_stream::{LocalTopic, Source};
+use super::player_stream::LocalTopic;
 use crate::collections::blob::Blob;
 use crate::replica::presences::Present;
 use crate::replica::store::accounting::index_memory::IndexMemory;
@@ -40,7 +40,6 @@ pub struct FollowerGroup {
     updates: VecDeque<GroupUpdate>,
     /// The stream's waker, which must stay registered when a call polls the union.
     waker: Waker,
-    _source: Source,
 }
 
 /// One update for each member that it names.
@@ -70,13 +69,12 @@ impl FollowerGroup {
     pub async fn open(local: LocalTopic) -> Result<Self> {
         let shared = local.presence.shared();
         Ok(Self {
-            union: Follower::open(shared, &local.topic, &[], QUEUED_INVALIDATIONS).await?,
+            union: Follower::open(&local, &[], QUEUED_INVALIDATIONS).await?,
             keys_of: BTreeMap::new(),
             memberships: 0,
             memory: shared.write(|state, _| state.replica.index_memory()),
             updates: VecDeque::new(),
             waker: Waker::noop().clone(),
-            _source: local.source,
         })
     }
 

@@ -13,10 +13,12 @@
 //!
 //! Rosters decide how a session ends (`departures`): it may `linger`, leave one of the `marks` for
 //! offline events, or be ended by `kicks`. Their tasks find the changed players with a `field_watch`.
-//! The leader grants their `seats`.
+//! The leader grants their `seats`. Another backend fills `copies` and a `count_copy`.
 
 mod backlog;
 mod changes;
+mod copies;
+mod count_copy;
 mod counts;
 mod departures;
 mod diffs;
@@ -35,6 +37,10 @@ pub(crate) mod sessions;
 mod tracked;
 mod tracking;
 
+#[doc(hidden)] // for the Redis backend
+pub use self::copies::{CopySource, Source};
+#[doc(hidden)] // for the Redis backend
+pub use self::count_copy::CountCopy;
 pub use self::counts::CountUpdates;
 #[doc(hidden)] // for rosters
 pub use self::departures::Ending;
@@ -48,7 +54,7 @@ pub use self::marks::{MarkedPlayer, MarkedRoster};
 #[doc(hidden)] // for rosters
 pub use self::player_changes::PlayerChanges;
 #[doc(hidden)] // for rosters
-pub use self::player_stream::{AllPlayers, FollowedPlayers, LocalTopic, Source};
+pub use self::player_stream::{AllPlayers, FollowedPlayers, LocalTopic};
 #[doc(hidden)] // for rosters
 pub use self::seats::LostSeat;
 pub use self::tracked::{Tracked, TrackedEntry};

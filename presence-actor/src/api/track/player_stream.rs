@@ -1,12 +1,11 @@
 //! Streams of a topic's players, all or some, on which the typed rosters are built.
 
-use std::any::Any;
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 
+use super::copies::Source;
 use super::feed::Reader;
 use super::follower::Follower;
 use super::player_changes::PlayerChanges;
@@ -16,9 +15,6 @@ use crate::collections::blob::Blob;
 use crate::replica::presences::Present;
 use crate::replica::presences::keys::topic_key;
 use crate::types::error::Result;
-
-/// What keeps another backend's copy of a topic up to date, until it is dropped.
-pub type Source = Option<Arc<dyn Any + Send + Sync>>;
 
 /// Where this process can read a topic: in its replica, or in a copy of another backend's data.
 #[derive(Debug, Clone)]
@@ -54,7 +50,6 @@ pub struct FollowedPlayers {
     /// The players who were listed when they were removed, and have not been reported as gone.
     unfollowed: BTreeSet<Bytes>,
     count: usize,
-    _source: Source,
 }
 
 // A roster's `Updates` and `Follower` document the methods.
@@ -80,10 +75,9 @@ impl AllPlayers {
 impl FollowedPlayers {
     pub async fn open(local: LocalTopic, keys: &[Blob]) -> Result<Self> {
         Ok(Self {
-            follower: Follower::open(local.presence.shared(), &local.topic, keys, 0).await?,
+            follower: Follower::open(&local, keys, 0).await?,
             unfollowed: BTreeSet::new(),
             count: 0,
-            _source: local.source,
         })
     }
 
@@ -98,6 +92,7 @@ impl FollowedPlayers {
     }
 
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<PlayerChanges>> {
+        ready!(self.follower.poll_added(context.waker()));
         let mut changes = match self.follower.poll_next(context.waker()) {
             Poll::Ready(Some(changes)) => changes,
             _ if !self.unfollowed.is_empty() => PlayerChanges::default(),

@@ -7,9 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use headcount_cluster::WallMs;
+use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
 use super::departures::{Ending, Location, Outcome};
+use crate::DisconnectReason;
 use crate::api::handle::{ClusterPresence, PendingWrite};
 use crate::format::dot::Owner;
 use crate::protocol::State;
@@ -44,13 +46,15 @@ pub trait TrackedEntry: Send + Sync {
     fn set_meta(&self, meta: Bytes) -> Result<()>;
 
     /// Like [`Tracked::hand_over`].
-    fn hand_over(&mut self, linger: Duration);
+    fn hand_over(&mut self, linger: Duration) -> Result<()>;
 
     /// Like [`Tracked::finish`].
     fn finish(&self, ending: Ending);
 
     /// Ends the session, and waits until its entry is removed.
     fn end(&self) -> BoxFuture<'_, Result<()>>;
+    /// Set when the backend has ended the session.
+    fn eviction(&self) -> &SetOnce<DisconnectReason>;
 }
 
 struct ReplicaEntry {
@@ -152,7 +156,7 @@ impl Tracked {
         }
         match &mut self.entry {
             Entry::Replica(entry) => entry.register(self.reference, linger)?,
-            Entry::Backend(entry) => entry.hand_over(linger),
+            Entry::Backend(entry) => entry.hand_over(linger)?,
         }
         Ok(())
     }
@@ -165,6 +169,16 @@ impl Tracked {
             // anyway.
             Entry::Replica(entry) => drop(entry.finish(self.reference, ending)),
             Entry::Backend(entry) => entry.finish(ending),
+        }
+    }
+
+    /// Where another backend reports that it has ended the session. In a cluster, the roster's own
+    /// tasks do that.
+    #[doc(hidden)] // for rosters
+    pub fn eviction(&self) -> Option<&SetOnce<DisconnectReason>> {
+        match &self.entry {
+            Entry::Replica(_) => None,
+            Entry::Backend(entry) => Some(entry.eviction()),
         }
     }
 

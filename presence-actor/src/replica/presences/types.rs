@@ -19,7 +19,8 @@ pub struct PresenceRef(u128);
 
 impl PresenceRef {
     /// The length of the text form.
-    pub(crate) const DIGITS: usize = 32;
+    #[doc(hidden)]
+    pub const DIGITS: usize = 32;
 
     pub(crate) const MIN: Self = Self(0);
     pub(crate) const MAX: Self = Self(u128::MAX);
@@ -31,7 +32,8 @@ impl PresenceRef {
     }
 
     /// The origin under which a session of a node was first written.
-    pub(crate) fn origin(self) -> Origin {
+    #[doc(hidden)]
+    pub fn origin(self) -> Origin {
         Origin((self.0 >> 64) as u64)
     }
 
@@ -51,7 +53,9 @@ impl PresenceRef {
         Self(u128::from(high) << 64 | u128::from(low))
     }
 
-    pub(crate) fn parse(digits: &[u8]) -> Option<Self> {
+    /// Reads the text form.
+    #[doc(hidden)]
+    pub fn parse(digits: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(digits)
             .ok()
             .filter(|text| text.len() == Self::DIGITS)?;
@@ -59,7 +63,8 @@ impl PresenceRef {
     }
 
     /// Its text form, without the cost of a formatter.
-    pub(crate) fn digits(self) -> [u8; Self::DIGITS] {
+    #[doc(hidden)]
+    pub fn digits(self) -> [u8; Self::DIGITS] {
         const HEX: &[u8; 16] = b"0123456789abcdef";
         let mut digits = [0; Self::DIGITS];
         for (pair, byte) in digits
@@ -103,8 +108,20 @@ pub struct Present {
 }
 
 impl Present {
+    /// A session of another backend.
+    #[doc(hidden)]
+    pub fn of_backend(reference: PresenceRef, meta: Bytes, is_away: bool) -> Self {
+        Self {
+            reference,
+            node: None,
+            meta,
+            is_away,
+        }
+    }
+
     /// Its position among its player's sessions.
-    pub(crate) fn rank(&self) -> (bool, PresenceRef) {
+    #[doc(hidden)]
+    pub fn rank(&self) -> (bool, PresenceRef) {
         (self.is_away, self.reference)
     }
 }

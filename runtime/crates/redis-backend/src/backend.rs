@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use headcount_cluster::platform::executor::{sleep_until, timeout, timeout_at};
-use headcount_presence::internal::{SessionNumbers, topic_key};
+use headcount_cluster::platform::executor::{timeout, timeout_at};
+use headcount_presence::internal::SessionNumbers;
 use headcount_presence::{Error, Limits, Type};
 use parking_lot::Mutex;
 use redis::{Cmd, Value};
@@ -24,12 +24,11 @@ use crate::call_order::{self, CallOrder};
 use crate::clock::RedisClock;
 use crate::connections::command_connection::{LinkConnection, RedisLink, Timeouts};
 use crate::installation::Installation;
-use crate::linger::Lingering;
-use crate::ownership::lease::RedisLeaseState;
+use crate::ownership::lease::{Heartbeat, RedisLeaseState};
 use crate::ownership::owned_cache::{OwnedCache, session_suffix};
 
+use crate::rosters::Rosters;
 use crate::topics::pubsub::RedisPubSub;
-use crate::topics::topic_mirror::Mirrors;
 use crate::write_queue::WriteQueue;
 
 pub(super) const LEASE_EXPIRED: &str = "it expired, and the node is acquiring a new one";
@@ -63,8 +62,6 @@ pub(super) struct LeaseCheck {
     pub(super) verified: u64,
     /// A later connection on which verification failed, and the reason.
     pub(super) failure: Option<(u64, RedisFault)>,
-    /// Until when other nodes may be restoring the entries that Redis has lost.
-    pub(super) settles_at: Option<Instant>,
 }
 
 impl LeaseCheck {
@@ -99,23 +96,18 @@ pub(super) struct Backend {
     pub(super) publish_link: Option<Arc<RedisLink>>,
     pub(super) scripts: Scripts,
     pub(super) writes: WriteQueue,
-    /// Presence topics have their own queue, so that other writes do not wait for a mass reconnect.
-    pub(super) tracking_writes: WriteQueue,
-    /// So has `set_meta`, because all later calls wait for it.
-    pub(super) meta_writes: WriteQueue,
-    /// Whether a refusal of `set_meta` was logged since one last succeeded.
-    pub(super) is_meta_refusal_logged: AtomicBool,
     pub(super) background_writes: BackgroundWrites,
     pub(super) call_order: CallOrder,
     /// The runtime of the connections. That of a caller may block or stop.
     pub(super) runtime: Handle,
     pub(super) topics: RedisPubSub,
-    pub(super) mirrors: Mirrors,
-    pub(super) lingering: Lingering,
+    pub(super) rosters: Rosters,
     pub(super) clock: RedisClock,
     pub(super) pops: PopPool,
     pub(super) owned_cache: Mutex<OwnedCache>,
     pub(super) lease_state: watch::Sender<RedisLeaseState>,
+    /// The latest heartbeat that was sent.
+    pub(super) heartbeat: watch::Sender<Option<Heartbeat>>,
     /// When the lease expires, according to the latest heartbeat.
     pub(super) lease_expiry: Mutex<Option<Instant>>,
     /// The connection on which the lease was last verified.
@@ -137,7 +129,7 @@ impl Drop for Backend {
     fn drop(&mut self) {
         // End the open subscriptions.
         self.topics.subscribers.close();
-        self.mirrors.close();
+        self.rosters.stop();
     }
 }
 
@@ -148,7 +140,7 @@ impl Backend {
         self.stopped.cancel();
         drop(self.lease_task.lock().take());
         self.topics.close();
-        self.mirrors.close();
+        self.rosters.stop();
         is_first
     }
 
@@ -180,7 +172,15 @@ impl Backend {
         position: Position,
     ) -> Result<(), RedisFault> {
         let finished = self.background_writes.finished(position);
-        let Some(mut finished) = finished.filter(|_| self.lease_state.borrow().is_held()) else {
+        (self.await_writes(finished.filter(|_| self.lease_state.borrow().is_held()))).await
+    }
+
+    /// Waits for the notification of [`BackgroundWrites::finished`], for as long as Redis keeps replying.
+    pub(super) async fn await_writes(
+        &self,
+        finished: Option<oneshot::Receiver<()>>,
+    ) -> Result<(), RedisFault> {
+        let Some(mut finished) = finished else {
             return Ok(());
         };
         let waited = self.timeouts.command;
@@ -331,55 +331,13 @@ impl Backend {
 
     /// Runs a write script in its turn.
     pub(super) async fn write(self: &Arc<Self>, call: &ScriptCall) -> Result<Value, RedisFault> {
-        let key = call.user_key().strip_prefix(&self.prefix[..]);
-        self.write_in(self.queue_for(key.unwrap_or_default()), call)
-            .await
-    }
-
-    pub(super) fn queue_for(&self, key: &[u8]) -> &WriteQueue {
-        if key.starts_with(&topic_key(b"")) {
-            &self.tracking_writes
-        } else {
-            &self.writes
-        }
-    }
-
-    /// Runs an idempotent script until Redis has answered it. Later calls wait for that.
-    pub(super) fn write_in_background(self: &Arc<Self>, call: ScriptCall) {
-        let (backend, pending) = (Arc::clone(self), self.background_writes.begin());
-        self.runtime.spawn(async move {
-            drop(backend.write_until_answered(&call).await);
-            drop(pending);
-        });
-    }
-
-    /// Repeats an idempotent script until Redis has answered it, or this node has stopped.
-    pub(super) async fn write_until_answered(
-        self: &Arc<Self>,
-        call: &ScriptCall,
-    ) -> Result<Value, RedisFault> {
-        loop {
-            match self.write_in(&self.meta_writes, call).await {
-                Err(fault) if fault.is_unanswered() && self.check_open().is_ok() => {
-                    tokio::task::yield_now().await;
-                }
-                result => return result,
-            }
-        }
-    }
-
-    pub(super) async fn write_in(
-        self: &Arc<Self>,
-        queue: &WriteQueue,
-        call: &ScriptCall,
-    ) -> Result<Value, RedisFault> {
         let (backend, call, ticket) =
             (Arc::clone(self), call.clone(), call_order::current_ticket());
         let write = move |deadline| {
             let sending = async move { backend.send_write(&call, deadline).await };
             call_order::with_ticket(ticket, sending)
         };
-        queue.run(write).await
+        self.writes.run(write).await
     }
 
     /// Runs a write script, waiting for a connection on which the lease has been verified.
@@ -392,24 +350,6 @@ impl Backend {
             });
         }
         self.run_on(connection, call).await
-    }
-
-    /// After Redis may have lost data, waits until the other nodes have had time to restore their
-    /// sessions. Their players would otherwise seem gone, and their seats free.
-    pub(super) async fn await_settled(&self) -> Result<(), Error> {
-        loop {
-            let deadline = Instant::now() + self.timeouts.command;
-            match self.verified_connection(deadline).await {
-                // A Redis that refuses heartbeats can still serve reads.
-                Ok(_) | Err(RedisFault::Rejected { .. }) => {}
-                Err(fault) => return Err(self.error(fault)),
-            }
-            let settles_at = self.lease_check.borrow().settles_at;
-            match settles_at.filter(|at| *at > Instant::now()) {
-                Some(at) => sleep_until(at).await,
-                None => return Ok(()),
-            }
-        }
     }
 
     async fn verified_connection(&self, deadline: Instant) -> Result<LinkConnection, RedisFault> {
@@ -440,7 +380,6 @@ impl Backend {
     /// lease turns out to be lost, it waits for a new one and retries.
     pub(super) async fn write_owned(
         self: &Arc<Self>,
-        queue: &WriteQueue,
         session: u32,
         call: impl Fn(&str) -> ScriptCall,
     ) -> Result<(String, Result<Value, RedisFault>), Error> {
@@ -450,7 +389,7 @@ impl Backend {
             let deadline = first_rejection.unwrap_or_else(Instant::now) + self.timeouts.command;
             let origin = self.wait_for_origin(deadline).await?;
             let owner = format!("{origin}{}", session_suffix(session));
-            match self.write_in(queue, &call(&owner)).await {
+            match self.write(&call(&owner)).await {
                 Err(fault) if fault.has_code("LEASELOST") => self.mark_lease_lost(&origin),
                 result => return Ok((origin, result)),
             }
@@ -523,7 +462,6 @@ mod tests {
             let writable = LeaseCheck {
                 verified: 2,
                 failure,
-                settles_at: None,
             }
             .check_writable(number);
             writable.map(|allowed| allowed.is_ok())

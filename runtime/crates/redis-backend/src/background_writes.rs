@@ -4,11 +4,11 @@
 //! call is sent only when all earlier pending writes are finished. Sending it behind them would save
 //! a round trip, but they are batched and retried, and messages may use another connection.
 //!
-//! Background writes do not wait for each other, so a burst of them shares its round trips, unless
-//! they take [`Turns`] on one subject. Tasks on the node's runtime execute them, so no caller can
+//! Background writes do not wait for each other, so a burst of them shares its round trips.
+//! Tasks on the node's runtime execute them, so no caller can
 //! block another.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -37,18 +37,6 @@ pub(super) struct PendingWrite {
     position: Position,
 }
 
-/// Orders the background writes that have the same subject. Those of different ones stay concurrent.
-#[derive(Debug, Default, Clone)]
-pub(super) struct Turns(Arc<Mutex<BTreeMap<Vec<u8>, BackgroundWrites>>>);
-
-/// Delays the later writes of its subject until it is dropped.
-#[derive(Debug)]
-pub(super) struct Turn {
-    turns: Turns,
-    subject: Vec<u8>,
-    write: Option<PendingWrite>,
-}
-
 impl BackgroundWrites {
     pub(super) fn begin(&self) -> PendingWrite {
         let mut state = self.0.lock();
@@ -64,6 +52,11 @@ impl BackgroundWrites {
     /// The position of a call that is made now.
     pub(super) fn position(&self) -> Position {
         self.0.lock().next
+    }
+
+    /// Like [`finished`](Self::finished), for all writes so far.
+    pub(super) fn all_finished(&self) -> Option<oneshot::Receiver<()>> {
+        self.finished(self.position())
     }
 
     /// Notifies when the writes before `position` are finished. `None` if they already are.
@@ -99,53 +92,9 @@ impl Drop for PendingWrite {
     }
 }
 
-impl Turns {
-    /// Takes the next turn at once. The future waits until the earlier ones have ended.
-    pub(super) fn take(&self, subject: Vec<u8>) -> impl Future<Output = Turn> + use<> {
-        let mut subjects = self.0.lock();
-        let writes = subjects.entry(subject.clone()).or_default();
-        let earlier = writes.finished(writes.position());
-        let turn = Turn {
-            turns: self.clone(),
-            subject,
-            write: Some(writes.begin()),
-        };
-        async move {
-            if let Some(earlier) = earlier {
-                drop(earlier.await);
-            }
-            turn
-        }
-    }
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        let mut subjects = self.turns.0.lock();
-        drop(self.write.take());
-        let is_idle = |writes: &BackgroundWrites| writes.0.lock().pending.is_empty();
-        if subjects.get(&self.subject).is_some_and(is_idle) {
-            subjects.remove(&self.subject);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
-
     use super::*;
-
-    #[test]
-    fn a_turn_waits_only_for_its_subject_and_leaves_nothing() {
-        let turns = Turns::default();
-        let [first, mut second, other] = [b"a", b"a", b"b"].map(|it| turns.take(it.into()).boxed());
-        assert!((&mut second).now_or_never().is_none());
-        assert!(other.now_or_never().is_some());
-        drop(first);
-        assert!(second.now_or_never().is_some());
-        assert!(turns.0.lock().is_empty());
-    }
 
     #[test]
     fn a_call_waits_for_all_earlier_writes_and_for_no_later_one() {

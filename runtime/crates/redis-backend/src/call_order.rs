@@ -6,7 +6,7 @@
 //!
 //! An ordered call avoids everything else that would send a command late. It does not wait for
 //! background writes, it is not repeated under a new lease, and a script's first use on a connection
-//! sends its text. The end of a session is a command of its own, not part of a later batch.
+//! sends its text.
 //!
 //! This is not the default, because a future that is no longer polled would delay all later calls.
 
@@ -18,6 +18,7 @@ use futures::FutureExt as _;
 use headcount_cluster::platform::executor::timeout_at;
 use headcount_presence::api::presence::Result;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::task::unconstrained;
 use tokio::time::Instant;
 
@@ -52,6 +53,8 @@ pub(crate) struct CallOrder {
 pub(crate) struct Ticket {
     backend: Arc<Backend>,
     position: Position,
+    kind: CallKind,
+    taken_at: Instant,
     unsent: Mutex<Option<PendingWrite>>,
     _unanswered: Option<PendingWrite>,
 }
@@ -108,6 +111,13 @@ impl RedisPresence {
     }
 }
 
+impl CallOrder {
+    /// Notifies when the calls so far have been sent or queued. `None` if they already are.
+    pub(crate) fn all_sent(&self) -> Option<oneshot::Receiver<()>> {
+        self.unsent.all_finished()
+    }
+}
+
 impl Default for CallOrder {
     fn default() -> Self {
         Self {
@@ -124,12 +134,24 @@ impl Ticket {
         Arc::new(Self {
             backend: Arc::clone(backend),
             position: unsent.position(),
+            kind,
+            taken_at: Instant::now(),
             unsent: Mutex::new(Some(unsent)),
-            _unanswered: is_change.then(|| backend.background_writes.begin()),
+            _unanswered: is_change.then(|| backend.rosters.unanswered.begin()),
         })
     }
 
+    /// A change of a session counts as sent once it is queued, so that a burst of them shares a script.
+    /// Other calls therefore also wait until that queue has been sent.
     async fn wait(&self) -> std::result::Result<(), RedisFault> {
+        self.wait_for_turn().await?;
+        if self.kind == CallKind::SessionChange {
+            return Ok(());
+        }
+        (self.backend.await_writes(self.backend.rosters.all_sent())).await
+    }
+
+    async fn wait_for_turn(&self) -> std::result::Result<(), RedisFault> {
         let (order, waited) = (&self.backend.call_order, self.backend.timeouts.command);
         let Some(mut turn) = order.unsent.finished(self.position) else {
             return Ok(());
@@ -157,6 +179,16 @@ impl Ticket {
 /// Whether the running code works for an ordered call.
 pub(crate) fn is_ordered() -> bool {
     TICKET.try_with(Option::is_some) == Ok(true)
+}
+
+/// Lets the next call start.
+pub(crate) fn mark_sent() {
+    current_ticket().inspect(|it| it.mark_sent());
+}
+
+/// When the running call was made, although it may have waited for its turn since.
+pub(crate) fn called_at() -> Instant {
+    current_ticket().map_or_else(Instant::now, |it| it.taken_at)
 }
 
 /// The ticket of the running call, for a task that works for it.

@@ -1,5 +1,5 @@
-//! Redis' clock, as this node knows it from its heartbeats. It orders logins and kicks, and dates
-//! offline marks, so the servers' own clocks need not agree.
+//! Redis' clock, as this node knows it from its heartbeats. It dates the ends of sessions and
+//! offline events, so the servers' own clocks need not agree.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ const ROUNDING_MS: u64 = 2;
 /// Two clocks drift apart by at most one part in this many.
 const DRIFT_DIVISOR: u32 = 10_000;
 
-/// The most precise reading that agrees with the latest one. A slow heartbeat would otherwise delay
-/// every exclusive login until the next.
+/// The most precise reading that agrees with the latest one. A slow heartbeat would otherwise
+/// misdate those until the next.
 #[derive(Debug, Default)]
 pub(crate) struct RedisClock(Mutex<Option<Reading>>);
 
@@ -39,18 +39,13 @@ impl RedisClock {
 
     /// It is ahead by up to a round trip, and behind only by its rounding.
     pub(crate) fn now(&self) -> WallMs {
-        self.read(Reading::latest_time)
+        // A node has a reading from its start on.
+        (self.0.lock()).map_or_default(|it| it.latest_time(Instant::now()))
     }
 
-    /// How long it takes until [`now`](Self::now) is later than `time` on every node.
-    pub(crate) fn until_past(&self, time: WallMs) -> Duration {
-        let earliest = self.read(Reading::earliest_time);
-        Duration::from_millis(time.plus_ms(ROUNDING_MS + 1).since_ms(earliest))
-    }
-
-    /// A node has a reading from its start on.
-    fn read(&self, bound: fn(Reading, Instant) -> WallMs) -> WallMs {
-        self.0.lock().map_or_default(|it| bound(it, Instant::now()))
+    /// A time in microseconds that Redis' clock has not passed yet.
+    pub(crate) fn upper_bound_us(&self) -> u64 {
+        self.now().plus_ms(ROUNDING_MS).0 * 1_000
     }
 }
 
@@ -99,15 +94,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_heartbeat_delays_no_commit_wait_unless_the_clock_has_jumped() {
-        for (time_ms, wait_ms) in [(103_001, 0..10), (50_000, 300..310), (200_000, 300..310)] {
+    async fn a_slow_heartbeat_does_not_replace_a_better_reading_unless_the_clock_has_jumped() {
+        for (time_ms, now_ms) in [(103_300, 103_301), (50_000, 50_300), (200_000, 200_300)] {
             let clock = RedisClock::default();
             heartbeat(&clock, 100_000, 1).await;
             advance(Duration::from_secs(3)).await;
             heartbeat(&clock, time_ms, 300).await;
-            assert_eq!(clock.now(), WallMs(time_ms + 300));
-            let wait = clock.until_past(clock.now()).as_millis();
-            assert!(wait_ms.contains(&wait), "{time_ms}: {wait} ms");
+            assert_eq!(clock.now(), WallMs(now_ms));
         }
     }
 }

@@ -28,12 +28,9 @@ use super::error::{self, RedisFault};
 use super::presence::RedisPresence;
 use super::scripts::ScriptCall;
 use crate::connections::reply;
-use crate::ownership::owned_cache::{
-    EntryKey, KeyExpiry, OwnerShare, RemovalTarget, session_suffix,
-};
+use crate::ownership::owned_cache::{EntryKey, KeyExpiry, OwnerShare, RemovalTarget};
 use crate::ownership::removal_guard::RemovalGuard;
 use crate::topics::pubsub::{escape_glob, is_spurious_match};
-use crate::write_queue::WriteQueue;
 
 /// The reply of a write script: its result, the sequence number of the write (zero if no entry has
 /// an owner) and the key's expiry. For an ephemeral write, it also says whether the key was
@@ -59,18 +56,9 @@ impl WriteReply<'_> {
     }
 }
 
-/// The field of a session, which is written unless its topic has `limit` other players.
-pub(super) struct SeatWrite<'a> {
-    pub(super) session: &'a RedisPresence,
-    pub(super) field: &'a [u8],
-    pub(super) meta: Bytes,
-    pub(super) limit: usize,
-    pub(super) is_marked: bool,
-}
-
 impl RedisPresence {
     /// Checks the preconditions of a write.
-    fn begin_write(&self) -> Result<&Arc<Backend>> {
+    pub(super) fn begin_write(&self) -> Result<&Arc<Backend>> {
         let backend = self.backend();
         backend.check_open()?;
         match self.ack {
@@ -129,8 +117,7 @@ impl RedisPresence {
                 .await;
         };
         self.scope.has_written.store(true, Ordering::Relaxed);
-        let queue = backend.queue_for(key);
-        match backend.write_owned(queue, session, call).await {
+        match backend.write_owned(session, call).await {
             Ok((origin, result)) => Ok(WriteReply {
                 origin,
                 ..self.finish_write(result, removal, key, needed).await?
@@ -142,93 +129,6 @@ impl RedisPresence {
                 Err(error)
             }
         }
-    }
-
-    /// Like `hset` for a session, but does not wait for background writes. The inner error is that of
-    /// Redis or the connection.
-    pub(super) async fn write_meta(
-        &self,
-        queue: &WriteQueue,
-        key: &[u8],
-        field: &[u8],
-        meta: Bytes,
-    ) -> Result<std::result::Result<(), RedisFault>> {
-        let backend = self.begin_write()?;
-        backend.limits.check_values("hset", &[field, &meta])?;
-        let call = |owner: &str| {
-            let call = backend.key_script(&backend.scripts.hset, owner, key);
-            call.arg(field).arg(&meta)
-        };
-        self.scope.has_written.store(true, Ordering::Relaxed);
-        let removal = RemovalGuard::begin(backend, self.entries_target(key, b'h', &[field]));
-        let writing = backend.write_owned(queue, self.session_number(), call);
-        let (origin, written) = match writing.await {
-            Ok((origin, result)) => (origin, result.and_then(parse_write_reply)),
-            Err(error) => {
-                removal.mark_rejected();
-                return Err(error);
-            }
-        };
-        let written = match written {
-            Ok(written) => WriteReply {
-                origin,
-                removal: Some(removal),
-                ..written
-            },
-            Err(fault) => {
-                removal.mark_failed(&fault);
-                return Ok(Err(fault));
-            }
-        };
-        let entry = (self.entry_key(key, b'h', field), OwnerShare::Value(meta));
-        self.update_cache(key, written, [entry]);
-        Ok(Ok(()))
-    }
-
-    pub(super) fn session_number(&self) -> u32 {
-        match self.scope.owner {
-            EntryOwner::Session(session) => session,
-            EntryOwner::Shared => unreachable!("a tracked player has a session of its own"),
-        }
-    }
-
-    /// Writes the fields of new sessions in order, each unless the topic is full. Returns whether it
-    /// has, for each.
-    pub(super) async fn admit(&self, key: &[u8], seats: &[SeatWrite<'_>]) -> Result<Vec<bool>> {
-        let backend = self.begin_write()?;
-        let call = |node: &str| {
-            let call = backend.key_script(&backend.scripts.admit, node, key);
-            seats.iter().fold(call, |call, seat| {
-                let suffix = session_suffix(seat.session.session_number());
-                let call = call.arg(suffix).arg(seat.field).arg(&seat.meta);
-                call.arg(seat.limit.to_string())
-                    .arg(if seat.is_marked { "1" } else { "" })
-            })
-        };
-        self.await_earlier_writes().await?;
-        for seat in seats {
-            (seat.session.scope.has_written).store(true, Ordering::Relaxed);
-        }
-        let (origin, result) = backend.write_owned(backend.queue_for(key), 0, call).await?;
-        let replies = match result.and_then(reply::array) {
-            Ok(replies) => replies,
-            Err(fault) => return Err(backend.typed_error(fault, &[key], Type::Hash).await),
-        };
-        let mut replies = replies.into_iter();
-        let record = |seat: &SeatWrite<'_>| {
-            let written = WriteReply {
-                origin: origin.clone(),
-                ..parse_write_reply(replies.next().unwrap_or(Value::Nil))?
-            };
-            let entry = self.entry_key(key, b'h', seat.field);
-            let share = OwnerShare::Value(seat.meta.clone());
-            // A refusal has no sequence number, so the cache does not record it.
-            let added = seat.session.update_cache(key, written, [(entry, share)]);
-            let is_admitted = reply::flag(added)?;
-            (seat.session.scope.has_written).store(is_admitted, Ordering::Relaxed);
-            Ok(is_admitted)
-        };
-        self.map_fault(seats.iter().map(record).collect())
     }
 
     /// Runs a script that removes entries, regardless of their owner.

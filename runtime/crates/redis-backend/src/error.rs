@@ -51,6 +51,16 @@ impl RedisFault {
         }
     }
 
+    /// The fault of a command whose error a script has caught.
+    pub(super) fn from_message(message: &str) -> Self {
+        let parts = parse_script_error(message).or_else(|| message.split_once(' '));
+        let (code, detail) = parts.unwrap_or((message, ""));
+        Self::Rejected {
+            code: code.to_owned(),
+            detail: detail.to_owned(),
+        }
+    }
+
     /// Whether Redis returned an error with this code.
     pub(super) fn has_code(&self, expected: &str) -> bool {
         matches!(self, Self::Rejected { code, .. } if code == expected)
@@ -196,6 +206,12 @@ fn server_error(code: &str, detail: &str, description: &str) -> Error {
         _ if mentions("increment or decrement would overflow") => return Error::Overflow,
         _ if mentions("SELECT is not allowed in cluster mode") => REDIS_CLUSTER_ADVICE,
         "MOVED" | "ASK" | "CLUSTERDOWN" | "CROSSSLOT" => REDIS_CLUSTER_ADVICE,
+        "OLDRELEASE" => {
+            return backend_error(format!(
+                "a node of headcount 0.1 has a lease in {description} ({detail}), and this release \
+                 cannot run beside it; stop all such nodes, and start this one when that lease has ended"
+            ));
+        }
         "SENTINEL" => {
             "list it in `sentinels`, and set `primary_name`; for an import or export, use the \
              address of the primary"

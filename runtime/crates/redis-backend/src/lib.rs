@@ -22,7 +22,6 @@ mod error;
 mod export;
 mod import;
 mod installation;
-mod linger;
 mod options;
 mod ownership;
 mod presence;
@@ -41,7 +40,7 @@ pub use self::ownership::members::{RedisMember, RedisMemberEvent, RedisMembers};
 pub use self::ownership::membership::{Membership, RedisStats};
 pub use self::presence::RedisPresence;
 #[doc(hidden)] // for rosters
-pub use self::tracking::SeatRequest;
+pub use self::rosters::copies::PlayerHold;
 
 /// Returns a random value. This backend has no deterministic core, so there is no injected
 /// generator to use.

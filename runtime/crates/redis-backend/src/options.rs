@@ -48,6 +48,8 @@ pub struct RedisBuilder {
     /// The cluster name of its node.
     pub(super) cluster: Option<String>,
     pub(super) lease: Duration,
+    /// The longest time for which rosters wait after a loss of data. A shorter lease limits it.
+    pub(super) settling_time: Duration,
     pub(super) timeouts: Timeouts,
     pub(super) limits: Option<Limits>,
 }
@@ -63,6 +65,8 @@ impl Default for RedisBuilder {
             name: None,
             cluster: None,
             lease: Duration::from_secs(10),
+            // The longest delay between two attempts to connect, and a second.
+            settling_time: Duration::from_secs(3),
             timeouts: Timeouts {
                 connect: Duration::from_secs(5),
                 command: Duration::from_secs(2),
@@ -220,6 +224,13 @@ impl RedisBuilder {
     /// ms and the default is 10 s.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease.max(Duration::from_millis(300));
+        self
+    }
+
+    /// Sets how long rosters wait for other nodes after Redis has lost its data, or has none yet.
+    #[doc(hidden)] // for tests, each of which starts an empty Redis
+    pub fn settling_time(mut self, time: Duration) -> Self {
+        self.settling_time = time;
         self
     }
 

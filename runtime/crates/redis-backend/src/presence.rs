@@ -19,7 +19,7 @@ use headcount_presence::{Ack, Error, Limits};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backend::{Backend, EntryOwner, LeaseRequest};
@@ -34,12 +34,11 @@ use crate::connections::command_connection::RedisLink;
 use crate::connections::permissions;
 use crate::connections::server_checks::check_server;
 use crate::installation::{self, Installation};
-use crate::linger::Lingering;
 use crate::ownership::lease::{self, LeaseManager, RedisLeaseState};
 use crate::ownership::members::{self, RedisMember};
 use crate::ownership::owned_cache::OwnedCache;
+use crate::rosters::{self, Rosters};
 use crate::topics::pubsub::RedisPubSub;
-use crate::topics::topic_mirror::Mirrors;
 use crate::write_queue::WriteQueue;
 #[cfg(doc)]
 use headcount_presence::Presence;
@@ -63,6 +62,8 @@ pub struct RedisPresence {
 /// The owner for which a handle writes and subscribes.
 pub(super) struct RedisScope {
     backend: Arc<Backend>,
+    /// The tasks of rosters keep the backend, so they end with its last handle.
+    tasks: Arc<DropGuard>,
     pub(super) owner: EntryOwner,
     pub(super) handle_id: u64,
     /// Whether Redis may have entries of this session.
@@ -136,11 +137,15 @@ impl RedisPresence {
         };
         let publishing = Arc::clone(publish_link.as_ref().unwrap_or(&link));
         let runtime = executor::with_runtime(async { Handle::current() }).await;
+        let id = super::random();
         let backend = Arc::new(Backend {
-            id: super::random(),
+            id,
             lease: options.lease,
-            mirrors: Mirrors::default(),
-            lingering: Lingering::default(),
+            rosters: Rosters::new(
+                &options.key_prefix,
+                id,
+                options.settling_time.min(options.lease),
+            ),
             clock: RedisClock::default(),
             meta_prefix: [&options.key_prefix[..], RESERVED_PREFIX].concat(),
             name: options
@@ -151,9 +156,6 @@ impl RedisPresence {
             publish_link,
             scripts: Scripts::new(),
             writes: WriteQueue::start(timeouts.command),
-            tracking_writes: WriteQueue::start(timeouts.command),
-            meta_writes: WriteQueue::start(timeouts.command),
-            is_meta_refusal_logged: AtomicBool::new(false),
             background_writes: BackgroundWrites::default(),
             call_order: CallOrder::default(),
             runtime,
@@ -167,6 +169,7 @@ impl RedisPresence {
             pops: PopPool::new(dialers.data),
             owned_cache: Mutex::new(OwnedCache::default()),
             lease_state: watch::Sender::new(no_lease),
+            heartbeat: watch::Sender::default(),
             lease_expiry: Mutex::new(None),
             lease_check: watch::Sender::default(),
             lease_requests,
@@ -184,12 +187,14 @@ impl RedisPresence {
         installation::claim_channels(&backend, &installation).await?;
         permissions::check_commands(&backend).await?;
         let lease_manager = LeaseManager::start(&backend, options.lease).await?;
+        // Before the lease task, whose sweeps would remove the sessions of release 0.1 unconverted.
+        let tasks = Arc::new(Box::pin(rosters::start(&backend)).await?);
         *backend.lease_task.lock() = Some(AbortOnDropHandle::new(executor::spawn(
             lease_manager.run(Arc::downgrade(&backend), requests),
         )));
         installation::check_not_displaced(&backend, &installation)?;
         Ok(Self {
-            scope: RedisScope::new(&backend, EntryOwner::Shared),
+            scope: RedisScope::new(&backend, tasks, EntryOwner::Shared),
             ack: Ack::Local,
         })
     }
@@ -206,13 +211,13 @@ impl RedisPresence {
     /// [`Error::Backend`] if this did not finish within five command timeouts. The message says
     /// what remains and when it will be removed.
     pub async fn leave(self) -> Result<()> {
-        self.backend().begin_leaving();
+        (self.backend().rosters).begin_leaving();
         if !self.backend().stop() {
             return Ok(());
         }
         // A task, because a successor waits for the name even if the caller stops polling.
         let leaving = executor::spawn(async move {
-            self.backend().linger_all_sessions().await;
+            rosters::leave(self.backend()).await;
             lease::leave(self.backend()).await
         });
         leaving.await.unwrap_or(Err(Error::Closed))
@@ -227,10 +232,11 @@ pub(super) fn default_limits() -> Limits {
 }
 
 impl RedisScope {
-    fn new(backend: &Arc<Backend>, owner: EntryOwner) -> Arc<Self> {
+    fn new(backend: &Arc<Backend>, tasks: Arc<DropGuard>, owner: EntryOwner) -> Arc<Self> {
         let handle_id = backend.next_handle_id.fetch_add(1, Ordering::Relaxed);
         Arc::new(Self {
             backend: Arc::clone(backend),
+            tasks,
             owner,
             handle_id,
             has_written: AtomicBool::new(false),
@@ -278,6 +284,15 @@ impl RedisPresence {
     /// is [ordered](call_order).
     pub(super) async fn await_earlier_writes(&self) -> Result<()> {
         let backend = self.backend();
+        let answered = backend.rosters.unanswered.all_finished();
+        self.await_earlier_removals().await?;
+        let answered = answered.filter(|_| !call_order::is_ordered());
+        (backend.await_writes(answered).await).map_err(|fault| backend.error(fault))
+    }
+
+    /// The same for the entries of sessions only. The writes of rosters share a queue, which orders them.
+    pub(super) async fn await_earlier_removals(&self) -> Result<()> {
+        let backend = self.backend();
         if call_order::is_ordered() {
             return backend.check_open();
         }
@@ -314,7 +329,7 @@ impl RedisPresence {
     /// Returns a handle with a different owner.
     pub(super) fn with_scope(&self, owner: EntryOwner) -> Self {
         Self {
-            scope: RedisScope::new(self.backend(), owner),
+            scope: RedisScope::new(self.backend(), Arc::clone(&self.scope.tasks), owner),
             ack: self.ack,
         }
     }

@@ -4,7 +4,8 @@
 //! `<prefix>headcount:`, and only the scripts write them:
 //!
 //! - `leases`: origins, scored by the expiry time of their lease
-//! - `names`, `nodes`: the mapping from node name to origin, and its inverse
+//! - `names`, `nodes:2`: the mapping from node name to origin, and its inverse
+//! - `nodes`: a string, which keeps the nodes of release 0.1 from taking a lease
 //! - `dead`: origins whose lease has ended and whose entries are being removed
 //! - `owners:<origin>`, `owned:<owner>`, `rows:<key>`: who owns which entry, indexed in both
 //!   directions
@@ -17,10 +18,6 @@
 //!   restart.
 //! - `connection:1:<id>`: the number of a process's latest connection, if it has reconnected.
 //!   Scripts from its earlier connections are refused.
-//! - `unannounced:1:<id>`: a flag that the ACL has refused a notification of that process, which its
-//!   next heartbeat removes
-//! - `lingering:1`: the sessions that are away, scored by their deadline; `lingering:1:<topic and player>`:
-//!   one player's
 //!
 //! A key with only shared entries has no records.
 
@@ -30,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use redis::{Cmd, Script};
 
 macro_rules! scripts {
-    ($($name:ident $(with $library:ident)?),* $(,)?) => {
+    ($($name:ident),* $(,)?) => {
         /// All scripts, ready to be sent.
         #[derive(Debug)]
         pub(super) struct Scripts {
@@ -42,7 +39,6 @@ macro_rules! scripts {
                 Self {
                     $($name: PreparedScript::new(concat!(
                         include_str!("lua/ownership.lua"), "\n",
-                        $(include_str!(concat!("lua/", stringify!($library), ".lua")), "\n",)?
                         include_str!(concat!("lua/", stringify!($name), ".lua"))
                     )),)*
                 }
@@ -53,8 +49,7 @@ macro_rules! scripts {
 
 scripts!(
     sadd, remove, hset, set, exchange, count, del, acquire, renew, release, audit, expire, members,
-    admit, page, mark,
-    sweep with sessions, leave with sessions, reassert with sessions, linger with sessions
+    sweep, leave, reassert, revoke, converted
 );
 
 /// A script and its SHA-1 hash.
@@ -86,7 +81,7 @@ pub(super) struct Sender {
 }
 
 impl PreparedScript {
-    fn new(text: &'static str) -> Self {
+    pub(super) fn new(text: &'static str) -> Self {
         Self {
             text,
             hash: Script::new(text).get_hash().into(),
@@ -122,9 +117,10 @@ impl ScriptCall {
         self
     }
 
-    /// The first key after the prefix of the ownership records, or an empty one.
-    pub(super) fn user_key(&self) -> &[u8] {
-        self.keys.get(1).map_or(&[], Vec::as_slice)
+    /// Declares one more key, and returns its index in `KEYS`.
+    pub(super) fn add_key(&mut self, key: Vec<u8>) -> usize {
+        self.keys.push(key);
+        self.keys.len()
     }
 
     /// The number to pass to [`claim_upload`](Self::claim_upload), read before the call is sent.

@@ -51,7 +51,7 @@ class FollowerGroup {
   readonly #dispatcher: Dispatcher;
   readonly #members = new Map<number, Member>();
   readonly #close: () => void;
-  readonly #topic: string;
+  readonly #roster: RosterName;
   readonly #opened: Promise<unknown>;
   #stream = 0;
   /** The keys of the members that wait for the stream to open. */
@@ -59,7 +59,7 @@ class FollowerGroup {
 
   constructor(dispatcher: Dispatcher, roster: RosterName, groups: Map<string, FollowerGroup>) {
     this.#dispatcher = dispatcher;
-    this.#topic = roster.name;
+    this.#roster = roster;
     const start = (stream: number): void => native.openFollowerGroup(roster, (this.#stream = stream));
     const end = (error?: unknown): void => this.#end(error as HeadcountError | undefined);
     const stream = startStream(dispatcher, start, { end }, (item) => this.#receive(item));
@@ -92,10 +92,15 @@ class FollowerGroup {
   }
 
   #admitWhenCurrent(id: number, keys: string[]): void {
-    Promise.all([this.#opened, this.#dispatcher.catchUp(this.#topic)]).then(
-      () => this.#members.has(id) && this.#admit(id, keys),
-      (error: unknown) => this.#refuse(id, error),
-    );
+    const start = (stream: number): void => native.loadPlayers(this.#roster, keys, stream);
+    // It keeps the players in this process's copy until the member follows them.
+    const loading = startStream(this.#dispatcher, start, {}, () => {});
+    void Promise.all([this.#opened, loading.active])
+      .then(
+        () => this.#members.has(id) && this.#admit(id, keys),
+        (error: unknown) => this.#refuse(id, error),
+      )
+      .finally(() => loading.end());
   }
 
   #admit(id: number, keys: string[]): void {

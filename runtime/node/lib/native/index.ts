@@ -143,6 +143,7 @@ export interface Native {
   rosterPage(roster: RosterName, after: string | undefined, size: number, call: number): string | undefined;
   watchRoster(roster: RosterName, stream: number, listener: number): void;
   openFollowerGroup(roster: RosterName, stream: number): void;
+  loadPlayers(roster: RosterName, keys: string[], stream: number): void;
   followInGroup(stream: number, member: number, keys: string[]): void;
   unfollowInGroup(stream: number, member: number, key: string): void;
   leaveGroup(stream: number, member: number): void;

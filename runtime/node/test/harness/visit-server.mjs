@@ -7,7 +7,7 @@ import { Node } from "headcount";
 
 const [READ_INTERVAL_MS, UPDATE_INTERVAL_MS, HANDLING_TIME_MS] = [300, 2300, 250];
 
-const [{ options, seats, after, tabs, kicks }, startedAt] = process.argv.slice(2).map((text) => JSON.parse(text));
+const [{ options, seats, after, tabs, kicks, reportsGaps }, startedAt] = process.argv.slice(2).map((text) => JSON.parse(text));
 const now = () => (performance.timeOrigin + performance.now()) / 1000 - startedAt;
 const reach = (time) => sleep(Math.max(0, time - now()) * 1000);
 const reportAt = (time, ...words) => fs.writeSync(1, `${[time, ...words].join(" ")}\n`);
@@ -76,16 +76,22 @@ function read() {
   );
 }
 
+/** A server can start while Redis is full or away. */
+async function retry(call) {
+  while ((await outcomeOf(call())) === "failed") await sleep(READ_INTERVAL_MS);
+}
+
 async function watch() {
   const players = {};
-  // A stream that misses a change is silent, so its sum is also judged without an update.
-  const judging = setInterval(() => reportView(now(), players), 3 * READ_INTERVAL_MS);
+  let judging;
   const listener = (update) => {
     Object.assign(players, update.players);
     for (const player of update.gone) Reflect.deleteProperty(players, player);
     reportView(now(), players);
   };
-  await table.watch(listener, { end: () => clearInterval(judging) });
+  await retry(() => table.watch(listener, { end: () => clearInterval(judging) }));
+  // A stream that misses a change is silent, so its sum is also judged without an update.
+  judging = setInterval(() => reportView(now(), players), 3 * READ_INTERVAL_MS);
 }
 
 function handle({ key, since, cause, meta }) {
@@ -96,4 +102,5 @@ function handle({ key, since, cause, meta }) {
 for (const tab of tabs) if (tab[2] > now()) void openTab(tab);
 for (const order of kicks) if (order[2] > now()) void kick(order);
 setInterval(read, READ_INTERVAL_MS);
-await Promise.all([watch(), table.onOffline(handle, { after })]);
+if (reportsGaps) void retry(() => node.channel("unrelated").subscribe(() => undefined, { gap: () => report("gap") }));
+await Promise.all([watch(), retry(() => table.onOffline(handle, { after }))]);

@@ -297,6 +297,7 @@ test("a killed node is reported as down, and its ephemeral entries are removed",
   const c = await startNode({ name: "c" }, [a]);
   await c.presence.owned().sadd("online", "cat");
   await until(() => a.presence.sismember("online", "cat"));
+  await until(() => states.length > 0);
   c.kill();
   await until(async () => !(await a.presence.sismember("online", "cat")));
   await until(() => states.length > 1);

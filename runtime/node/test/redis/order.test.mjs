@@ -61,16 +61,19 @@ describe("the order of calls", { skip }, () => {
       // A subscriber of the roster's own notifications sees the order in Redis.
       const events = [];
       const subscriber = await createClient({ url: `redis://127.0.0.1:${redis.port}` }).connect();
-      await subscriber.subscribe([name, `\0headcount:presence:${name}`], (text, channel) => {
-        const [, state, player] = /^\0\d(.)\d+:.{32}(\d+)/.exec(text) ?? [];
-        if (channel === name || state) events.push(state ? `${state} ${player}` : text);
+      await subscriber.subscribe([name, `\0headcount:2:{0}:r:${name}`], (text, channel) => {
+        if (channel === name) return void events.push(text);
+        const [, length, rest] = /^\d+ (\d+):(.*)/.exec(text);
+        const [player, record] = [rest.slice(0, length), rest.slice(length)];
+        // Consecutive updates of one player may share a notification.
+        if (!record.endsWith("null")) events.push(`${record ? "o" : "-"} ${player}`);
       });
       const leave = (session, player) => {
         const calls = [session.update(null), session.update("bye"), node.presence.publish(name, `bye ${player}`)];
         session.end();
         return [...calls, node.presence.publish(name, `left ${player}`)];
       };
-      const expected = range(50).flatMap((player) => ["o", "o", "bye", "-", "left"].map((it) => `${it} ${player}`));
+      const expected = range(50).flatMap((player) => ["o", "bye", "-", "left"].map((it) => `${it} ${player}`));
       await withoutReplies(
         () => sessions.flatMap(leave),
         () => events,

@@ -2,6 +2,7 @@
 //! start of the plan.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use headcount::DisconnectReason;
@@ -20,8 +21,11 @@ pub struct History {
     pub(super) kicks: BTreeMap<usize, KickCall>,
     pub(super) views: Vec<View>,
     pub(super) events: Vec<Event>,
+    pub(super) gaps: Vec<Gap>,
     /// The faults, as they have happened.
     pub incidents: Vec<Incident>,
+    /// The losses of data in Redis, in order.
+    pub losses: Vec<DataLoss>,
 }
 
 /// A call, which has no result if it has failed or its server has crashed.
@@ -79,6 +83,33 @@ pub(super) struct Event {
     pub(super) meta: Option<(usize, usize)>,
 }
 
+/// A gap in a channel that has nothing to do with the roster.
+#[derive(Debug)]
+pub(super) struct Gap {
+    pub(super) server: usize,
+    pub(super) at: f64,
+}
+
+/// A loss of data, from its start until Redis can be reached again.
+#[derive(Debug, Clone, Copy)]
+#[allow(missing_docs)]
+pub struct DataLoss {
+    pub remains: Remains,
+    pub from: f64,
+    pub to: f64,
+}
+
+/// What Redis has after a loss.
+#[derive(Debug, Clone, Copy)]
+pub enum Remains {
+    /// It is empty.
+    Nothing,
+    /// What it had at this time, or a moment later.
+    DataOf(f64),
+    /// The keys that were not evicted.
+    SomeKeys,
+}
+
 /// A fault, from its start to its end.
 #[derive(Debug, Clone)]
 #[allow(missing_docs)]
@@ -104,6 +135,25 @@ pub enum IncidentKind {
     FullMemory,
     /// All sessions are lost, and a backup is restored.
     Restore,
+}
+
+impl History {
+    /// Keeps the incidents in the order of their starts.
+    pub fn record_incident(
+        &mut self,
+        kind: IncidentKind,
+        servers: Range<usize>,
+        from: f64,
+        to: f64,
+    ) {
+        self.incidents.push(Incident {
+            kind,
+            servers: servers.collect(),
+            from,
+            to,
+        });
+        self.incidents.sort_by(|a, b| a.from.total_cmp(&b.from));
+    }
 }
 
 impl Call {

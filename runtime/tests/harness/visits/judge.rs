@@ -40,6 +40,7 @@ pub fn judge(plan: &Plan, history: &History, bounds: Bounds, end: f64) -> Verdic
         .iter()
         .try_for_each(|it| timeline.check_event(it))?;
     (0..PLAYERS).try_for_each(|player| timeline.check_absences(player, end))?;
+    (history.gaps.iter()).try_for_each(|it| timeline.check_gap(it))?;
     let has_played =
         history.sessions.values().any(|it| it.stop.is_some()) && !history.events.is_empty();
     has_played
@@ -64,6 +65,7 @@ impl Timeline<'_> {
             kicks,
             events,
             incidents,
+            losses,
             ..
         } = self.history;
         let mut lines = vec![format!(
@@ -94,6 +96,7 @@ impl Timeline<'_> {
                 .map(|it| format!("{it:.2?}")),
         );
         lines.extend(incidents.iter().map(|it| format!("{it:.2?}")));
+        lines.extend(losses.iter().map(|it| format!("{it:.2?}")));
         Err(lines.join("\n"))
     }
 
@@ -110,7 +113,7 @@ impl Timeline<'_> {
 
     fn check_view(&self, view: &View) -> Verdict {
         let (observer, times) = (view.server, (view.from, view.to));
-        if self.is_behind(observer, times) {
+        if self.is_behind(observer, times) || self.is_misled_by_eviction(times) {
             return Ok(());
         }
         for player in 0..PLAYERS {
@@ -142,8 +145,13 @@ impl Timeline<'_> {
                     "a session is listed after its end",
                 )?;
                 let disconnect = self.disconnect(session);
+                let is_disturbed = self
+                    .outages_for([session.server, observer])
+                    .any(|it| it.from <= view.to && view.from <= it.to + self.bounds.recovery);
+                let is_revived = self.may_be_revived(session, times);
                 let is_connected = disconnect.is_none_or(|it| view.to < it.earliest)
-                    && !self.is_disturbed(view.from, view.to);
+                    && !is_disturbed
+                    && !is_revived;
                 require(!is_away || !is_connected, "a connected session is away")?;
                 let is_gone = disconnect.is_some_and(|it| {
                     let crash = self.crash_of(session.server, it.earliest);
@@ -152,7 +160,7 @@ impl Timeline<'_> {
                         < view.from
                 });
                 require(
-                    is_away || !is_gone,
+                    is_away || !is_gone || is_revived,
                     "a session without a connection is not away",
                 )?;
             }
@@ -210,7 +218,8 @@ impl Timeline<'_> {
                 )?;
             }
             Some(Stop::Notified(at, DisconnectReason::SeatLost)) => {
-                let is_possible = self.earliest_seat_loss(session).is_some_and(|it| it <= at);
+                let is_possible = self.earliest_seat_loss(session).is_some_and(|it| it <= at)
+                    || self.is_misled_by_eviction((at, at));
                 require(is_possible, "a seat is lost without an outage")?;
                 let others = (0..PLAYERS).filter(|it| *it != session.player);
                 let times = (at - self.bounds.recovery, at);
@@ -299,6 +308,7 @@ impl Timeline<'_> {
                 .is_some_and(|at| at < absent_since)
                 && event.since + SETTLING + delay < connected_until
                 && !self.is_disturbed(event.since, event.at)
+                && !self.may_overlook(event, it)
         };
         require(
             !self.sessions_of(event.player).any(is_later),
@@ -332,10 +342,10 @@ impl Timeline<'_> {
                     },
                 )
             });
-        let is_in_outage = self.outages().any(|it| {
+        let is_in_outage = self.outages_for([session.server, event.server]).any(|it| {
             let is_open = self.may_list(session, (it.from, it.to + recovery));
             is_open && is_within(it.from, self.handled_by(it.to + recovery))
-        });
+        }) || self.is_end_lost(session, event);
         let is_kicked = self.possible_kicks(session).any(|kick| {
             let known = self.known_by(kick.call.last_moment());
             kick.call.called <= event.at
@@ -381,6 +391,20 @@ impl Timeline<'_> {
         is_explained && tab == id && version >= stored.map_or(0, |it| it + 1)
     }
 
+    /// Whether a loss of data leaves the handler to guess at a session's end, because its server is late or
+    /// has stopped.
+    fn is_end_lost(&self, session: &Session, event: &Event) -> bool {
+        let mut losses = self.history.losses.iter().filter(|it| it.from <= event.at);
+        losses.any(|loss| {
+            // The event of an earlier end had been handled.
+            let from = loss.undone_from() - self.plan.after.as_secs_f64() - SETTLING;
+            let to = self.handled_by(self.latest_end(session).max(loss.settled()));
+            self.unrepaired_until(session, loss).is_some()
+                && self.may_list(session, (from, loss.settled()))
+                && (from - self.bounds.delay..=to).contains(&event.since)
+        })
+    }
+
     fn is_at_leave(&self, session: &Session, event: &Event) -> bool {
         self.incidents(IncidentKind::Leave).any(|it| {
             it.servers.contains(&session.server)
@@ -393,23 +417,30 @@ impl Timeline<'_> {
 
     /// When a handler has acted on something that is due at this time. Only a fault at that time delays it.
     fn handled_by(&self, due: f64) -> f64 {
-        let incidents = self.history.incidents.iter();
-        incidents.fold(due + SETTLING + self.bounds.delay, |handled, incident| {
-            let resumed = incident.to
-                + match incident.kind {
-                    IncidentKind::FullMemory => return handled,
-                    IncidentKind::Leave => HANDOVER,
-                    IncidentKind::Crash => FAILOVER,
-                    IncidentKind::Partition | IncidentKind::Pause | IncidentKind::Restore => {
-                        self.bounds.recovery + FAILOVER
-                    }
-                };
-            if incident.from <= handled {
-                handled.max(resumed)
-            } else {
-                handled
-            }
-        })
+        let incidents = self.history.incidents.iter().filter_map(|incident| {
+            let aftermath = match incident.kind {
+                IncidentKind::FullMemory => return None,
+                IncidentKind::Leave => HANDOVER,
+                IncidentKind::Crash => FAILOVER,
+                IncidentKind::Partition | IncidentKind::Pause | IncidentKind::Restore => {
+                    self.bounds.recovery + FAILOVER
+                }
+            };
+            Some((incident.from, incident.to + aftermath))
+        });
+        let losses = (self.history.losses.iter()).map(|it| (it.from, it.settled() + FAILOVER));
+        let mut faults: Vec<_> = incidents.chain(losses).collect();
+        faults.sort_by(|a, b| a.0.total_cmp(&b.0));
+        let undisturbed = due + SETTLING + self.bounds.delay;
+        faults
+            .iter()
+            .fold(undisturbed, |handled, &(from, resumed)| {
+                if from <= handled {
+                    handled.max(resumed)
+                } else {
+                    handled
+                }
+            })
     }
 
     /// Each absence that is long enough has an event in time, and without crashes or outages only one.
@@ -424,8 +455,14 @@ impl Timeline<'_> {
             let deadline = self.handled_by(absent_at + self.plan.after.as_secs_f64());
             let is_stored = self.effective_by(session.server, session.login).is_some();
             let is_reported = events().any(|it| (session.login.called..=deadline).contains(&it.at));
+            // Only the server of the session that ends last knows of the absence.
+            let is_forgotten = sessions[..=index].iter().any(|it| {
+                let disconnected = self.disconnect(session).map_or(end, |it| it.earliest);
+                (std::ptr::eq(*it, *session) || disconnected <= self.latest_end(it))
+                    && self.may_be_forgotten(it, deadline)
+            });
             self.require(
-                is_reported || !is_stored || returns_at <= deadline,
+                is_reported || !is_stored || is_forgotten || returns_at <= deadline,
                 "an absence has no event in time",
                 player,
                 &(absent_at, deadline),
@@ -438,6 +475,7 @@ impl Timeline<'_> {
             });
             let mut crashes = self.incidents(IncidentKind::Crash);
             let has_fault = self.is_disturbed(first.since, second.at)
+                || self.may_be_unacknowledged(first, second.at)
                 || crashes.any(|it| (first.at..=second.at).contains(&it.from));
             self.require(
                 has_returned || has_fault,

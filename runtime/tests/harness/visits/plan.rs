@@ -6,16 +6,20 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
+use super::redis_fault::RedisFault;
+
 pub(super) const PLAYERS: usize = 5;
 
 /// The servers are ready before this time.
 const START: Duration = Duration::from_secs(5);
 
-/// What a plan is for. On Redis it runs in real time, and is shorter.
+/// What a plan is for. One that runs in real time is shorter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Backend {
     /// A simulated cluster.
     Cluster,
+    /// A cluster of real processes.
+    RealCluster,
     /// A real server.
     Redis,
 }
@@ -23,6 +27,7 @@ pub enum Backend {
 /// One run.
 #[derive(Debug)]
 pub struct Plan {
+    pub(super) backend: Backend,
     /// The number of servers.
     pub servers: usize,
     /// The reconnect window, which may be zero.
@@ -83,15 +88,18 @@ pub enum Fault {
     },
     /// A backup is restored into a new cluster, or Redis restarts from its file.
     Restore,
+    /// Only plans for Redis have it.
+    Redis(RedisFault),
 }
 
 impl Plan {
-    /// Every fourth seed has no fault, and the next one only deploys.
+    /// Every fourth seed has no fault, and the next one deploys. On Redis, two thirds of the seeds with
+    /// faults have some of Redis itself instead.
     pub fn new(seed: u64, backend: Backend) -> Self {
         let mut dice = SmallRng::seed_from_u64(seed);
         let (length, windows, delays): (_, &[u64], &[u64]) = match backend {
             Backend::Cluster => (80, &[0, 4, 12, 12], &[1, 3, 25]),
-            Backend::Redis => (24, &[0, 3, 7, 7], &[1, 2]),
+            Backend::RealCluster | Backend::Redis => (24, &[0, 3, 7, 7], &[1, 2]),
         };
         let mut choose = |all: &[u64]| Duration::from_secs(*all.choose(&mut dice).unwrap());
         let (window, after) = (choose(windows), choose(delays));
@@ -101,6 +109,7 @@ impl Plan {
             _ = dice.random_ratio(3, 4);
         }
         let mut plan = Self {
+            backend,
             servers,
             window,
             is_exclusive: dice.random_ratio(1, 3),
@@ -114,6 +123,9 @@ impl Plan {
         for player in 0..PLAYERS {
             plan.add_visits(player, &mut dice);
         }
+        // Its own generator leaves the other plans as they are.
+        let mut redis_dice = (backend == Backend::Redis && !matches!(seed % 16, 1 | 9..=11))
+            .then(|| SmallRng::seed_from_u64(!seed));
         let mut at = START;
         while !seed.is_multiple_of(4) {
             at += between(&mut dice, 3_000, length * 200);
@@ -124,6 +136,9 @@ impl Plan {
                 1 => Fault::Deploy,
                 _ => plan.random_fault(length, &mut dice),
             };
+            let fault = (redis_dice.as_mut())
+                .and_then(|dice| plan.redis_fault_instead_of(&fault, seed, dice))
+                .map_or(fault, Fault::Redis);
             plan.add_kick_near(at, &mut dice);
             let busy_for = fault.length();
             plan.faults.push((at, fault));
@@ -135,6 +150,30 @@ impl Plan {
     /// How long after the last tab or fault every event has arrived.
     pub fn tail(&self) -> Duration {
         self.window + self.after + Duration::from_secs(24)
+    }
+
+    /// The servers' lease on Redis. It limits the settling time, for which a loss needs the default.
+    pub fn redis_lease(&self) -> Duration {
+        Duration::from_secs(if self.redis_fault_count() > 0 { 3 } else { 1 })
+    }
+
+    fn redis_fault_count(&self) -> usize {
+        let faults = self.faults.iter();
+        faults.filter(|it| matches!(it.1, Fault::Redis(_))).count()
+    }
+
+    /// Replaces every other fault, and at least one of the first two.
+    fn redis_fault_instead_of(
+        &self,
+        fault: &Fault,
+        seed: u64,
+        dice: &mut SmallRng,
+    ) -> Option<RedisFault> {
+        let earlier = self.redis_fault_count();
+        let is_due = earlier == 0 && !self.faults.is_empty();
+        // With the longer lease, a restore would settle for longer than an outage may last.
+        let is_replaced = is_due || matches!(fault, Fault::Restore) || dice.random_bool(0.5);
+        is_replaced.then(|| RedisFault::new(seed.wrapping_add(earlier as u64), self.servers, dice))
     }
 
     /// Tabs overlap, follow each other as in a reload, or lie so far apart that an event is due.
@@ -226,10 +265,11 @@ impl Fault {
             Self::Pause { length, .. }
             | Self::Partition { length, .. }
             | Self::FullMemory { length } => length,
+            Self::Redis(fault) => fault.length(),
         }
     }
 }
 
-fn between(dice: &mut SmallRng, min_ms: u64, max_ms: u64) -> Duration {
+pub(super) fn between(dice: &mut SmallRng, min_ms: u64, max_ms: u64) -> Duration {
     Duration::from_millis(dice.random_range(min_ms..=max_ms))
 }

@@ -8,8 +8,8 @@ use std::str::FromStr;
 use headcount::DisconnectReason;
 use headcount::roster::Cause;
 
-use super::history::{Call, Event, History, KickCall, Session, Stop, View};
-use super::plan::Plan;
+use super::history::{Call, Event, Gap, History, KickCall, Session, Stop, View};
+use super::plan::{Backend, Plan};
 
 impl Plan {
     /// The roster's options, and the tabs and kicks of one server.
@@ -22,11 +22,12 @@ impl Plan {
         let kicks = (self.kicks.iter().enumerate()).filter(|(_, it)| it.server == server);
         let kicks = kicks.map(|(id, it)| format!("[{id},{},{}]", it.player, it.at.as_secs_f64()));
         format!(
-            r#"{{"options":{{"reconnectWindow":{},"exclusive":{}}},"seats":{},"after":{},"tabs":[{}],"kicks":[{}]}}"#,
+            r#"{{"options":{{"reconnectWindow":{},"exclusive":{}}},"seats":{},"after":{},"reportsGaps":{},"tabs":[{}],"kicks":[{}]}}"#,
             self.window.as_millis(),
             self.is_exclusive,
             self.seats.unwrap_or(0),
             self.after.as_millis(),
+            self.backend == Backend::Redis,
             tabs.collect::<Vec<_>>().join(","),
             kicks.collect::<Vec<_>>().join(","),
         )
@@ -83,6 +84,7 @@ impl History {
             ["kicked", id, outcome] => {
                 finish(&mut self.kicks.get_mut(&number(id)).unwrap().call, outcome);
             }
+            ["gap"] => self.gaps.push(Gap { server, at: now }),
             ["view", from, ref sessions @ ..] => {
                 self.views.push(view(server, number(from), now, sessions));
             }

@@ -5,15 +5,16 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt as _, StreamExt as _};
+use headcount::channel::{Channel, Received};
 use headcount::roster::{Guard, List};
 use headcount::{AnyNode, Error, Roster};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::history::{Call, Event, KickCall, Log, Session, Stop, View};
-use super::plan::{Kick, PLAYERS, Plan, Tab};
+use super::history::{Call, Event, Gap, KickCall, Log, Session, Stop, View};
+use super::plan::{Backend, Kick, PLAYERS, Plan, Tab};
 
 /// The name of the only roster.
-pub const ROSTER: &str = "table";
+const ROSTER: &str = "table";
 
 const READ_INTERVAL: Duration = Duration::from_millis(300);
 const UPDATE_INTERVAL: Duration = Duration::from_millis(2_300);
@@ -61,7 +62,8 @@ impl Clock {
         sleep_until(self.started + at.saturating_sub(self.started_at)).await;
     }
 
-    fn seconds_of(self, wall: SystemTime) -> f64 {
+    /// The time of the plan at a time of the backend's clock.
+    pub fn seconds_of(self, wall: SystemTime) -> f64 {
         wall.duration_since(self.origin)
             .unwrap_or_default()
             .as_secs_f64()
@@ -87,6 +89,8 @@ pub fn serve<'a>(
     clock: Clock,
 ) -> BoxFuture<'a, ()> {
     let table = table(node, plan);
+    // In a cluster, a crash is a gap for all subscribers.
+    let unrelated = (plan.backend == Backend::Redis).then(|| node.channel::<()>("unrelated"));
     async move {
         let (server, now) = (Server { index, table, plan, log, clock }, clock.now());
         let is_own = |server: usize, at: Duration| server == index && at.as_secs_f64() > now;
@@ -95,7 +99,8 @@ pub fn serve<'a>(
         let tabs: Vec<_> = tabs.map(|(id, it)| server.open_tab(id, it).boxed()).collect();
         let kicks: Vec<_> = kicks.map(|(id, it)| server.kick(id, it).boxed()).collect();
         let players = async {
-            futures::join!(join_all(tabs), join_all(kicks));
+            let gaps = server.record_gaps(unrelated).boxed();
+            futures::join!(join_all(tabs), join_all(kicks), gaps);
             std::future::pending::<()>().await;
         };
         // The players come first, so that each records what its guard has reported.
@@ -264,6 +269,23 @@ impl Server<'_> {
                 drop(event.ack().await);
             })
             .await;
+    }
+
+    async fn record_gaps(&self, channel: Option<Channel<()>>) {
+        let Some(channel) = channel else { return };
+        let mut messages = loop {
+            match channel.subscribe().await {
+                Ok(messages) => break messages,
+                Err(Error::Closed) => return,
+                Err(_) => sleep(READ_INTERVAL).await,
+            }
+        };
+        while let Some(received) = messages.recv().await {
+            if matches!(received, Received::Gap { .. }) {
+                let (server, at) = (self.index, self.clock.now());
+                self.log.lock().gaps.push(Gap { server, at });
+            }
+        }
     }
 
     fn record_view(&self, from: f64, list: &List<Meta>) {

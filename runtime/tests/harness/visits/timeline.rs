@@ -27,6 +27,8 @@ pub(super) struct Timeline<'a> {
     pub(super) bounds: Bounds,
     /// By player, the sessions that were not refused.
     sessions: [Vec<&'a Session>; PLAYERS],
+    /// The start of each outage or loss of data, in order, and when all servers agree again.
+    delays: Vec<(f64, f64)>,
 }
 
 /// When a session stopped being connected, at the earliest and at the latest.
@@ -45,12 +47,19 @@ impl<'a> Timeline<'a> {
             all.filter(|it| it.player == player && !it.is_refused)
                 .collect()
         });
-        Self {
+        let mut timeline = Self {
             plan,
             history,
             bounds,
             sessions,
-        }
+            delays: Vec::new(),
+        };
+        let outages = (timeline.outages()).map(|it| (it.from, it.to + bounds.recovery));
+        let losses = history.losses.iter().map(|it| (it.from, it.settled()));
+        let mut delays: Vec<_> = outages.chain(losses).collect();
+        delays.sort_by(|a, b| a.0.total_cmp(&b.0));
+        timeline.delays = delays;
+        timeline
     }
 
     pub(super) fn window(&self) -> f64 {
@@ -85,9 +94,9 @@ impl<'a> Timeline<'a> {
 
     /// When something that happens at this time is known on every server.
     pub(super) fn known_by(&self, time: f64) -> f64 {
-        self.outages().fold(time + self.bounds.delay, |known, it| {
-            let recovered = it.to + self.bounds.recovery;
-            if it.from <= known && time <= recovered {
+        let delays = self.delays.iter();
+        delays.fold(time + self.bounds.delay, |known, &(from, recovered)| {
+            if from <= known && time <= recovered {
                 known.max(recovered)
             } else {
                 known
@@ -246,7 +255,9 @@ impl<'a> Timeline<'a> {
             handed_over.map_or(at, |it| it.min(other_end).max(at))
         });
         let end = replaced.fold(self.own_end(session), f64::min);
-        to + CLOCK_RESOLUTION < end && !self.may_be_hidden(session, observer, (from, to))
+        to + CLOCK_RESOLUTION < end
+            && !self.may_be_hidden(session, observer, (from, to))
+            && !self.may_be_lost(session, (from, to))
     }
 
     fn first_replacement(&self, session: &Session, except: &Session) -> f64 {
@@ -288,6 +299,14 @@ impl<'a> Timeline<'a> {
 
     /// The time after which no server lists a session.
     pub(super) fn latest_end(&self, session: &Session) -> f64 {
+        let losses = self.history.losses.iter();
+        losses.fold(self.latest_end_without_losses(session), |end, loss| {
+            let revived = self.revived_until(session, loss, end);
+            revived.map_or(end, |it| it.max(end))
+        })
+    }
+
+    fn latest_end_without_losses(&self, session: &Session) -> f64 {
         let Bounds {
             cleanup, detection, ..
         } = self.bounds;

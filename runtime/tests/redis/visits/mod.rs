@@ -1,16 +1,19 @@
 //! Sessions that are away, kicks and offline events, where Redis or a node fails.
 
 mod checker;
+mod faulty_redis;
 mod npm;
+mod servers;
 
 use std::time::Duration;
 
 use headcount::backend::redis::{RedisBuilder, RedisNode};
 use headcount::roster::{Cause, OfflineEvents};
-use headcount::{DisconnectReason, Node, Presence as _, Roster};
+use headcount::{DisconnectReason, Node, Roster};
 
 use crate::proxy::Proxy;
 use crate::redis_server::{DEADLINE, SHORT_LEASE, Server, until};
+use crate::stored_rosters::PREFIX;
 
 const LONG: Duration = Duration::from_mins(10);
 const SECOND: Duration = Duration::from_secs(1);
@@ -113,7 +116,8 @@ async fn a_server_that_returns_takes_its_sessions_back_unless_they_were_dropped_
     stays.update(&2).await.unwrap();
     until_away(&here, "dropped", &[true]).await;
     until_away(&here, "kicked", &[]).await;
-    let deadlines = server.other(&["ZCARD", "headcount:lingering:1"]).await;
+    let finite = ["ZCOUNT", &format!("{PREFIX}deadlines"), "0", "(+inf"];
+    let deadlines = server.other(&finite).await;
     assert_eq!(deadlines, redis::Value::Int(1));
 }
 
@@ -178,90 +182,12 @@ async fn a_seat_outlasts_a_leave_during_which_redis_refuses_to_mark_it_as_away()
     let (server, options) = Server::with_minimal_acl().await;
     let node = start("a", options.clone()).await;
     let _ann = table(&node).track("ann", &1).await.unwrap();
-    server
-        .other(&["SET", "headcount:lingering:1", "another type"])
-        .await;
+    let deadlines = format!("{PREFIX}deadlines");
+    server.other(&["SET", &deadlines, "another type"]).await;
     node.leave().await.unwrap();
-    server.other(&["DEL", "headcount:lingering:1"]).await;
+    server.other(&["DEL", &deadlines]).await;
     let sweeper = start("sweeper", options.lease(SHORT_LEASE)).await;
     until_away(&table(&sweeper), "ann", &[true]).await;
-}
-
-#[macro_harness::needs_redis]
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn logins_on_their_way_do_not_make_a_copy_load_its_roster_again() {
-    let server = Server::start().await;
-    let (busy, reader) = (
-        start("busy", server.options()).await,
-        start_sweeper(&server).await,
-    );
-    let _updates = reader.roster::<u32>("online").watch().await.unwrap();
-    let (online, mut guards) = (busy.roster::<u32>("online"), Vec::new());
-    guards.push(online.track("first", &0).await.unwrap());
-    until_away(&reader.roster("online"), "first", &[false]).await;
-    until("the roster and the kick orders are loaded", async || {
-        server.call_count("hscan").await >= 2
-    })
-    .await;
-    let (loads, checks) = (
-        server.call_count("hscan").await,
-        server.call_count("hlen").await,
-    );
-    while server.call_count("hlen").await < checks + 4 {
-        let logins = (0..20).map(|it| online.track((guards.len() + it).to_string(), &0));
-        guards.extend(futures::future::try_join_all(logins).await.unwrap());
-    }
-    assert_eq!(server.call_count("hscan").await, loads);
-}
-
-/// The node learns of its own `end` at once, and of the other login only through the delayed notification.
-#[macro_harness::needs_redis]
-#[tokio::test]
-async fn a_copy_that_finds_a_session_gone_waits_for_the_notification_of_its_successor() {
-    for reads_counts in [false, true] {
-        let server = Server::start().await;
-        let proxy = Proxy::start(&server).await;
-        let patient = proxy.options().command_timeout(DEADLINE);
-        let (slow, other) = (
-            start("slow", patient).await,
-            start("other", server.options()).await,
-        );
-        let count = async || {
-            if reads_counts {
-                slow.presence().presence_counts("tab").await.unwrap().len()
-            } else {
-                table(&slow).count().await.unwrap()
-            }
-        };
-        let first = table(&slow).track("ann", &1).await.unwrap();
-        assert_eq!(count().await, 1);
-
-        let after_a_call = async |command, before| {
-            until("Redis has the command", async || {
-                server.call_count(command).await > before
-            })
-            .await;
-        };
-        let subscriptions = server.call_count("subscribe").await;
-        proxy.hold_at("SUBSCRIBE");
-        let presence = slow.presence();
-        tokio::select! {
-            _ = presence.subscribe("held") => panic!("its reply is held"),
-            () = after_a_call("subscribe", subscriptions) => {}
-        }
-        let _second = table(&other).track("ann", &2).await.unwrap();
-        let pings = server.call_count("ping").await;
-        first.end().await.unwrap();
-        let release = async {
-            after_a_call("ping", pings).await;
-            proxy.release();
-            std::future::pending::<()>().await;
-        };
-        tokio::select! {
-            players = count() => assert_eq!(players, 1, "reads counts: {reads_counts}"),
-            () = release => {}
-        }
-    }
 }
 
 /// The copies' tasks end on other threads, while the node is still stopping.
@@ -300,8 +226,8 @@ async fn after_an_empty_restart_a_node_waits_for_the_sessions_of_one_that_reconn
     let mut server = Server::start().await;
     let proxy = Proxy::start(&server).await;
     let (late, early) = (
-        start("late", proxy.options()).await,
-        start("early", server.options()).await,
+        start("late", proxy.options().settling_time(3 * SECOND)).await,
+        start("early", server.options().settling_time(3 * SECOND)).await,
     );
     let _seat = table(&late).try_track("ann", &1, 1).await.unwrap().unwrap();
     let mut updates = table(&early).watch().await.unwrap();

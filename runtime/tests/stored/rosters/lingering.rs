@@ -91,8 +91,6 @@ mod redis {
     async fn a_redis_keeps_its_seat_its_marks_and_its_handler() {
         let server = restore("0.1.8/redis.json").await;
         let node = start_on_redis("b", &server, LEASE).await;
-        // A node removes a crashed one's sessions only after it has held its own lease for that long.
-        let _sweeper = start_on_redis("c", &server, 2 * SECOND).await;
         in_time(Box::pin(check_typed_data(&node))).await;
         in_time(Box::pin(check_rosters(&node))).await;
     }

@@ -45,6 +45,7 @@ async fn a_data_file_keeps_its_windows_marks_and_kicks() {
         Ok(0)
     );
     in_time(Box::pin(check_all(&node))).await;
+    in_time(Box::pin(check_kick_order(&node))).await;
 }
 
 #[cfg(feature = "redis")]
@@ -55,9 +56,17 @@ async fn a_redis_keeps_its_windows_marks_and_kicks() {
 
     let server = crate::fixtures::redis::restore("0.1.9/redis.json").await;
     let node = start_on_redis("c", &server, runtime_harness::redis_server::LEASE).await;
-    // A node removes a crashed one's sessions only after it has held its own lease for that long.
-    let _sweeper = start_on_redis("d", &server, 2 * SECOND).await;
     in_time(Box::pin(check_all(&node))).await;
+
+    // The order has been converted, and no longer ends the logins of the next 50 years.
+    let order = ["ZSCORE", "headcount:2:{0}:orders", "k5:tablekim"];
+    assert_ne!(server.other(&order).await, redis::Value::Nil);
+    let kim = table(&node).track("kim", &Player { level: 9 }).await;
+    kim.unwrap().update(&Player { level: 10 }).await.unwrap();
+    for pattern in [KICKS_KEY, "headcount:presence:*", "headcount:lingering:*"] {
+        let keys = crate::fixtures::redis::strings(&server, &["KEYS", pattern]).await;
+        assert!(keys.is_empty(), "{keys:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -104,7 +113,6 @@ async fn check_all(node: &AnyNode) {
     );
     check_seats(node).await;
     check_exclusive_login(node).await;
-    check_kick_order(node).await;
 }
 
 async fn check_away_sessions(node: &AnyNode) {

@@ -18,7 +18,7 @@ const DATA_COMMANDS: [(u8, &str); 4] = [
     (
         1,
         "script|load exists type del persist pttl get incr smembers scard sinter sunion srandmember \
-         hgetall hlen hkeys lpop rpop llen",
+         hgetall hlen lpop rpop llen",
     ),
     (
         2,

@@ -46,6 +46,15 @@ pub(crate) fn count(value: Value) -> Result<usize> {
     Ok(usize::try_from(integer(value)?).unwrap_or_default())
 }
 
+pub(crate) fn unsigned(value: Value) -> Result<u64> {
+    Ok(u64::try_from(integer(value)?).unwrap_or_default())
+}
+
+/// Parses an array of a known length.
+pub(crate) fn tuple<const N: usize>(value: Value) -> Result<[Value; N]> {
+    (array(value)?.try_into()).or_else(|values| unexpected(&Value::Array(values)))
+}
+
 pub(crate) fn flag(value: Value) -> Result<bool> {
     Ok(integer(value)? > 0)
 }
@@ -57,6 +66,10 @@ pub(crate) fn bulk(value: Value) -> Result<Option<Bytes>> {
         Value::SimpleString(text) | Value::VerbatimString { text, .. } => Ok(Some(text.into())),
         other => unexpected(&other),
     }
+}
+
+pub(crate) fn text(value: Value) -> Result<String> {
+    Ok(String::from_utf8_lossy(&bulk(value)?.unwrap_or_default()).into_owned())
 }
 
 pub(crate) fn array(value: Value) -> Result<Vec<Value>> {

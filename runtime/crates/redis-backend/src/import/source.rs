@@ -39,10 +39,11 @@ const ITEM_BYTES: usize = 128;
 const HTTL_BATCH: usize = 5_000;
 
 /// The names of the ownership records of a `RedisPresence`, after the key prefix and `headcount:`.
-const RECORD_NAMES: [&str; 7] = [
+const RECORD_NAMES: [&str; 8] = [
     "leases",
     "names",
     "nodes",
+    "nodes:2",
     "dead",
     "deadlines",
     "run",
@@ -56,7 +57,7 @@ const RECORD_PREFIXES: [&str; 10] = [
     "rows:",
     "lost:",
     "connection:1:",
-    "unannounced:1:",
+    "2:",
     "lingering:1",
     "presence:",
     "kicks:1",

@@ -1,7 +1,6 @@
 local key, moment = KEYS[2], 0
 local is_new = begin(key)
 local added = call_in_parts('HSET', key, 2)
-for i = 2, #ARGV, 2 do announce(key, ARGV[i], owner == '' and 's' or 'o', ARGV[i + 1]) end
 if owner == '' and call('EXISTS', records_of(key)) == 0 then return { added, latest() } end
 for i = 2, #ARGV, 2 do
   local entry = 'h' .. ARGV[i]

@@ -9,14 +9,12 @@ local meta, call = KEYS[1], redis.call
 -- The id of the sending process, the number of its connection, and the owner for which it writes ('' for none).
 local sender, connection, owner = string.match(ARGV[1], '^(%x+) (%d+) (.*)$')
 -- Lease expiry by origin; origin by name; name by origin; ended origins whose entries are being removed.
-local LEASES, NAMES, NODES, DEAD = meta .. 'leases', meta .. 'names', meta .. 'nodes', meta .. 'dead'
+local LEASES, NAMES, NODES, DEAD = meta .. 'leases', meta .. 'names', meta .. 'nodes:2', meta .. 'dead'
 -- The moment of the last expiry change of each key with ephemeral entries; the server's run id, the current epoch and
 -- the moment at which it began.
 local DEADLINES, RUN = meta .. 'deadlines', meta .. 'run'
 -- The number of the sender's latest connection, once it has reconnected.
 local CONNECTION = meta .. 'connection:1:' .. sender
--- Set if the ACL has refused a notification since the sender's last heartbeat.
-local UNANNOUNCED = meta .. 'unannounced:1:' .. sender
 local DAY_SECONDS = 86400
 
 local function records_of(key) return meta .. 'rows:' .. key end
@@ -40,28 +38,6 @@ local function fence_earlier_connections()
   if connection == '1' then return end
   ignore_maxmemory()
   call('SET', CONNECTION, connection, 'EX', DAY_SECONDS)
-end
-
--- The prefixes of a presence topic's sessions and of its offline marks, and the hash of kick orders.
-local TOPICS, MARKS, KICKS = meta .. 'presence:', meta .. 'offline:1:', meta .. 'kicks:1'
-
--- The watchers of a larger field read it instead.
-local MAX_DESCRIBED_BYTES = 1024
-
--- Tells the watchers of one of those hashes that a field has changed, or with '' that all may have. With a `state` it also
--- describes the field, as `notifications.rs` explains: '-' for removed, 'o' for an owned `value`, and 's' for a shared one.
-local function announce(key, field, state, value)
-  if string.sub(key, 1, #TOPICS) ~= TOPICS and string.sub(key, 1, #MARKS) ~= MARKS and key ~= KICKS then return end
-  local prefix_length = #meta - #'headcount:'
-  local channel = string.sub(key, 1, prefix_length) .. '\0' .. string.sub(key, prefix_length + 1)
-  -- An error would end the script between its writes.
-  if type(redis.pcall('PUBLISH', channel, field)) == 'table' then
-    ignore_maxmemory()
-    return call('SET', UNANNOUNCED, '', 'EX', DAY_SECONDS)
-  end
-  if state and #field + #value <= MAX_DESCRIBED_BYTES then
-    redis.pcall('PUBLISH', channel, '\0' .. '1' .. state .. #field .. ':' .. field .. value)
-  end
 end
 
 local function parse_slot(slot)
@@ -192,11 +168,9 @@ end
 
 local function remove_entry(key, entry)
   local kind, name = string.sub(entry, 1, 1), string.sub(entry, 2)
-  local is_field_gone = false
   if kind == 's' then redis.pcall('SREM', key, name)
-  elseif kind == 'h' then is_field_gone = type(redis.pcall('HDEL', key, name)) == 'number'
+  elseif kind == 'h' then redis.pcall('HDEL', key, name)
   else call('DEL', key) end
-  announce(key, name, is_field_gone and '-', '')
 end
 
 local function add_to(key, entry, by)
@@ -219,9 +193,8 @@ local function is_overwritten(content, value)
 end
 
 -- Removes an owner's contribution to an entry, and the entry itself if nothing else remains. Adds its key to `keys` if
--- it deletes the record. Returns the size of the value that it has read. `keeps`, if given, gets the key, the name and the
--- value of a field, and can spare it.
-local function drop_entry(who, slot, content, keys, keeps)
+-- it deletes the record. Returns the size of the value that it has read.
+local function drop_entry(who, slot, content, keys)
   call('HDEL', owned_by(who), slot)
   local key, entry = parse_slot(slot)
   local record = read_record(key, entry)
@@ -235,8 +208,7 @@ local function drop_entry(who, slot, content, keys, keeps)
     if last then remove_entry(key, entry) end
   elseif string.sub(content, 1, 1) == '=' then
     -- Do not remove a value that another program has written since.
-    local stays = is_overwritten(content, value) or keeps and keeps(key, string.sub(entry, 2), value)
-    if not stays then remove_entry(key, entry) end
+    if not is_overwritten(content, value) then remove_entry(key, entry) end
   else
     add_to(key, entry, negated(content))
     if last and not record.base then remove_entry(key, entry) end
@@ -252,7 +224,7 @@ end
 
 -- Removes owners and their entries, in order, until the budget is spent. Each owner costs one unit, and so do each
 -- entry and each KiB of its value, which is read and hashed. Returns how many owners have nothing left.
-local function drop_owners(owners, budget, keeps)
+local function drop_owners(owners, budget)
   local left, keys, by_origin, finished = tonumber(budget), {}, {}, 0
   local function drop_owner(who)
     local cursor = '0'
@@ -262,7 +234,7 @@ local function drop_owners(owners, budget, keeps)
       cursor = found[1]
       for i = 1, #found[2], 2 do
         if left <= 0 then return false end
-        left = left - 1 - drop_entry(who, found[2][i], found[2][i + 1], keys, keeps) / 1024
+        left = left - 1 - drop_entry(who, found[2][i], found[2][i + 1], keys) / 1024
       end
     until cursor == '0'
     left = left - 1
@@ -287,10 +259,10 @@ local function end_origin(origin)
 end
 
 -- Removes owners of an ended origin within a budget, and finally its records. Returns whether work remains.
-local function bury(origin, budget, keeps)
+local function bury(origin, budget)
   local owners = call('SRANDMEMBER', meta .. 'owners:' .. origin, budget)
   if #owners > 0 then
-    drop_owners(owners, budget, keeps)
+    drop_owners(owners, budget)
     return 1
   end
   local name = call('HGET', NODES, origin)

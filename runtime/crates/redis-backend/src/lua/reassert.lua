@@ -22,7 +22,6 @@ local function obstacle(outcome)
 end
 
 local function write_value(key, entry, value)
-  announce(key, string.sub(entry, 2))
   if string.sub(entry, 1, 1) == 'h' then return redis.pcall('HSET', key, string.sub(entry, 2), value) end
   return redis.pcall('SET', key, value, 'KEEPTTL')
 end
@@ -117,9 +116,6 @@ end
 local function meet(key, entry, record, is, what, rest, moment)
   if not record then
     if what == 'n' then return join(key, entry, new_record(true), is, rest, moment) end
-    -- A sweep has kept this session for its reconnect window.
-    local field = string.sub(entry, 2)
-    if what == '=' and login_of(key, field) and clear_deadline(key, field) then return replace(key, entry, is, rest, moment) end
     -- It is unknown whether the entry predates the restart or was written since, and a newer write must survive.
     return what == 's' and '' or 'CONFLICT the entry has a value without an owner'
   end
@@ -153,8 +149,8 @@ local function reassert(suffix, slot, payload, moment, deadline, learned)
   local record, value, existed = read_record(key, entry), value_of(key, entry), call('EXISTS', key) == 1
   local was, why = owner_in(record, suffix), nil
   if not was and was_taken(suffix, slot, moment) then return '' end
-  local field = string.sub(entry, 2)
-  if not was and is_kicked(key, field, login_of(key, field)) then return '' end
+  -- Redis has evicted the owner's contribution, which is then presumably its latest.
+  if was and call('HEXISTS', owned_by(was), slot) == 0 then call('HSET', owned_by(was), slot, content_of(what, rest)) end
   if record and (not value or (was and is_overwritten(call('HGET', owned_by(was), slot), value))) then
     -- It has expired, or another program has removed or overwritten it.
     local is_older = was and record.since[was] >= moment

@@ -2,8 +2,7 @@
 -- whose expiry changed after moment ARGV[4], that of the previous heartbeat. ARGV[5] is the highest moment that the
 -- node has seen in any reply. ARGV[6] is the epoch that it knows ('' for none), a space, and a name to use if a new
 -- epoch begins. These share one argument because Redis closes an unauthenticated connection without an error message if
--- a command has more than ten. The reply ends with whether any session lingers, and whether a notification was
--- refused.
+-- a command has more than ten.
 --
 -- An epoch is one server process's history of the data. If a different process responds, or the moments have gone
 -- backwards, this Redis may have older data than nodes have seen. The first node to notice begins a new epoch. Nodes
@@ -41,5 +40,4 @@ for _, key in ipairs(call('ZREVRANGEBYSCORE', DEADLINES, '+inf', '(' .. ARGV[4],
   table.insert(deadlines, key)
   table.insert(deadlines, string.format('%d', deadline_of(key)))
 end
-local has_lingering = call('EXISTS', meta .. 'lingering:1')
-return { is_alive, latest(), clock(), epoch, lost, deadlines, has_lingering, call('DEL', UNANNOUNCED) }
+return { is_alive, latest(), clock(), epoch, lost, deadlines }

@@ -7,5 +7,5 @@ if not till or tonumber(till) <= clock() then return 0 end
 for _, origin in ipairs(call('ZRANGEBYSCORE', LEASES, '-inf', ARGV[4], 'LIMIT', 0, 10)) do end_origin(origin) end
 local origin = call('SRANDMEMBER', DEAD)
 if not origin then return 0 end
-bury(origin, ARGV[2], outlives_server)
+bury(origin, ARGV[2])
 return 1

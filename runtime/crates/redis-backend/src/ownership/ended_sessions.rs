@@ -2,17 +2,14 @@
 
 use std::collections::VecDeque;
 
-use headcount_presence::internal::topic_key;
-
-use super::owned_cache::{EntryKey, session_suffix};
+use super::owned_cache::session_suffix;
 use crate::backend::Backend;
 use crate::background_writes::PendingWrite;
 use crate::connections::reply;
 use crate::error::RedisFault;
-use crate::topics::invalidate_copies;
 
-/// How much one script removes, in the units of `drop_owners` in `ownership.lua`: two for a tracked
-/// player. That takes Redis at most about 10 ms.
+/// How much one script removes, in the units of `drop_owners` in `ownership.lua`: two for a session
+/// with one entry. That takes Redis at most about 10 ms.
 pub(super) const REMOVAL_BUDGET: usize = 300;
 
 /// The sessions whose entries may not have been removed yet.
@@ -22,7 +19,6 @@ pub(super) struct EndedSessions(VecDeque<EndedSession>);
 #[derive(Debug)]
 struct EndedSession {
     number: u32,
-    entries: Vec<EntryKey>,
     /// `None` once Redis has refused a removal.
     removal: Option<PendingWrite>,
 }
@@ -34,9 +30,9 @@ impl EndedSessions {
 
     /// Adds a session, whose entries are then never restored.
     pub(super) fn push(&mut self, backend: &Backend, number: u32, removal: PendingWrite) {
+        backend.owned_cache.lock().forget_session(number);
         self.0.push_back(EndedSession {
             number,
-            entries: backend.owned_cache.lock().forget_session(number),
             removal: Some(removal),
         });
     }
@@ -58,13 +54,7 @@ impl EndedSessions {
         }
         let finished = backend.run(&call).await.and_then(reply::count);
         let finished = finished.inspect_err(|fault| self.handle_fault(fault))?;
-        let topics = backend.prefixed(&topic_key(b""));
         for session in self.0.drain(..finished.min(self.0.len())) {
-            for EntryKey { key, entry } in &session.entries {
-                if key.starts_with(&topics) {
-                    invalidate_copies(backend, &key[backend.prefix.len()..], &entry.slice(1..));
-                }
-            }
             backend.sessions.lock().release(session.number);
         }
         Ok(())

@@ -33,7 +33,7 @@ use tokio::time::Instant;
 use super::ended_sessions::{EndedSessions, REMOVAL_BUDGET};
 use super::owned_cache::{OwnedCache, session_suffix};
 use crate::backend::{Backend, LEASE_EXPIRED, LeaseRequest};
-use crate::connections::{permissions, reply};
+use crate::connections::reply;
 use crate::error::{RedisFault, backend_error};
 
 // A script blocks Redis, so each of these is sized to take it at most about 10 ms.
@@ -49,10 +49,6 @@ const LEAVE_TIMEOUT_FACTOR: u32 = 5;
 
 /// The delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// How much later than this node another may restore its entries: the longest delay between attempts
-/// to connect, and a second.
-const SETTLING_TIME: Duration = Duration::from_secs(3);
 
 /// The value that an audit returns for a lost entry, in place of its key's expiry time.
 const AUDIT_LOST: i64 = -2;
@@ -70,6 +66,24 @@ impl RedisLeaseState {
     pub(crate) fn is_held(&self) -> bool {
         matches!(self, Self::Held { .. })
     }
+}
+
+/// The outcome of a heartbeat.
+#[derive(Debug, Clone)]
+pub(crate) struct Heartbeat {
+    pub(crate) started_at: Instant,
+    /// The number of its connection.
+    pub(crate) generation: u64,
+    /// The start of the current run of heartbeats that were all answered in time.
+    pub(crate) healthy_since: Option<Instant>,
+    pub(crate) lease: Result<Lease, RedisFault>,
+}
+
+/// A lease, and the epoch of the data in which it is held.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Lease {
+    pub(crate) origin: String,
+    pub(crate) epoch: String,
 }
 
 /// Maintains a backend's lease.
@@ -106,8 +120,6 @@ struct Renewal {
     epoch: String,
     lost: Vec<(Bytes, Bytes)>,
     deadlines: Vec<(Bytes, Bytes)>,
-    has_lingering: bool,
-    has_unannounced_changes: bool,
 }
 
 impl LeaseManager {
@@ -173,7 +185,10 @@ impl LeaseManager {
         let call = call.arg(backend.owned_cache.lock().origins().join(" "));
         let response = reply::array(backend.run(&call).await?)?;
         match response.as_slice() {
-            [Value::Int(1), _] => Ok(None),
+            [Value::Int(1), ended] => {
+                backend.rosters.set_predecessor(reply::text(ended.clone())?);
+                Ok(None)
+            }
             [_, expiry] => Ok(Some(format!("{expiry:?}"))),
             _ => Err(RedisFault::UnexpectedReply(
                 "in response to a lease request".into(),
@@ -240,8 +255,7 @@ impl LeaseManager {
                 (self.ended_sessions.release_batch(&backend, &self.origin)).await?;
                 is_sweeping = is_sweeping && self.sweep_batch(&backend).await?;
                 if is_sweeping {
-                    // A reconnect window may end before the next heartbeat.
-                    backend.expire_lingering();
+                    backend.rosters.wake_maintenance();
                 }
                 Ok::<_, RedisFault>(())
             };
@@ -332,9 +346,27 @@ impl LeaseManager {
         }
     }
 
-    /// Renews the lease or acquires a new one.
-    async fn renew(&mut self, backend: &Arc<Backend>) -> Result<(), RedisFault> {
+    /// Renews the lease or acquires a new one, and reports the outcome.
+    async fn renew(&mut self, backend: &Backend) -> Result<(), RedisFault> {
         let started_at = Instant::now();
+        let renewed = self.try_renew(backend, started_at).await;
+        backend.heartbeat.send_replace(Some(Heartbeat {
+            started_at,
+            generation: self.tried_generation,
+            healthy_since: self.healthy_since.filter(|_| renewed.is_ok()),
+            lease: renewed.clone().map(|()| Lease {
+                origin: self.origin.clone(),
+                epoch: self.epoch.clone(),
+            }),
+        }));
+        renewed
+    }
+
+    async fn try_renew(
+        &mut self,
+        backend: &Backend,
+        started_at: Instant,
+    ) -> Result<(), RedisFault> {
         let connection = backend
             .link
             .connection(started_at + backend.timeouts.command)
@@ -365,16 +397,6 @@ impl LeaseManager {
         };
         self.update_health(started_at, &renewal);
         (backend.clock).record(WallMs(renewal.now_ms.unsigned_abs()), started_at);
-        if renewal.has_lingering {
-            backend.expire_lingering();
-        }
-        if renewal.has_unannounced_changes && !std::mem::replace(&mut self.is_gap_due, true) {
-            tracing::warn!(
-                "the Redis ACL no longer lets this node publish, so other nodes miss the changes of its \
-                 players; they reload once its user has `+publish` and `{}` again",
-                permissions::channel_rule(&backend.prefix)
-            );
-        }
         *backend.lease_expiry.lock() = Some(started_at + self.lease);
         self.heartbeat_seq = renewal.seq;
         let is_new_epoch = !self.epoch.is_empty() && self.epoch != renewal.epoch;
@@ -385,12 +407,7 @@ impl LeaseManager {
             // A later heartbeat keeps the reason for which the last attempt to acquire one failed.
             mark_lost(backend, LEASE_EXPIRED.into());
         }
-        backend.lease_check.send_modify(|check| {
-            (check.verified, check.failure) = (generation, None);
-            if is_new_epoch {
-                check.settles_at = Some(Instant::now() + SETTLING_TIME.min(self.lease));
-            }
-        });
+        (backend.lease_check).send_modify(|it| (it.verified, it.failure) = (generation, None));
         if !renewal.is_alive {
             self.reacquire(backend, is_new_epoch).await?;
         }
@@ -415,12 +432,12 @@ impl LeaseManager {
         }
     }
 
-    /// Gives all subscribers a gap after a restore, or a notification that the ACL has refused. What
-    /// they have loaded may lack those entries, and no message reports them.
+    /// Gives all subscribers a gap after a restore. What they
+    /// have loaded may lack those entries, and no message reports them.
     async fn announce_gap(&mut self, backend: &Backend) {
         if self.is_gap_due {
             let mut notice = redis::cmd("PUBLISH");
-            notice.arg(backend.prefixed(FAILOVER_TOPIC)).arg("");
+            notice.arg(backend.prefixed(FAILOVER_TOPIC)).arg("restored");
             let sent = backend.publishing_link().query(&notice).await;
             self.is_gap_due = sent.is_err();
         }
@@ -599,8 +616,6 @@ impl Renewal {
             epoch: String::from_utf8_lossy(&reply::bulk(next())?.unwrap_or_default()).into_owned(),
             lost: reply::pairs(next())?,
             deadlines: reply::pairs(next())?,
-            has_lingering: reply::flag(next())?,
-            has_unannounced_changes: reply::flag(next())?,
         })
     }
 
@@ -697,8 +712,6 @@ mod tests {
                 epoch: String::new(),
                 lost: Vec::new(),
                 deadlines: Vec::new(),
-                has_lingering: false,
-                has_unannounced_changes: false,
             };
             manager.update_health(started_at, &renewal);
         }

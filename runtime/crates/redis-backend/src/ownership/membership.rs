@@ -146,7 +146,7 @@ impl Membership {
                     .lease_expiry
                     .lock()
                     .is_some_and(|until| tokio::time::Instant::now() < until),
-            owned_rows: backend.owned_cache.lock().len(),
+            owned_rows: backend.owned_cache.lock().len() + backend.rosters.connected_count(),
             topics: backend.topics.subscribers.names().len(),
             blocked_pops: backend.pops.active.load(Ordering::Acquire),
             members_up: members

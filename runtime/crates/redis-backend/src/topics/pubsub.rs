@@ -24,8 +24,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::platform::executor::{self, timeout};
 use headcount_presence::pubsub::SubscriptionKind;
 use headcount_presence::types::reserved_keys::{
-    ANNOUNCEMENTS_TOPIC, DIRECT_PREFIX, FAILOVER_TOPIC, KICKS_TOPIC, MARKS_TOPIC_PREFIX,
-    PRESENCE_PATTERN_PREFIX, PRESENCE_TOPIC_PREFIX, PROBE_TOPIC_PREFIX,
+    ANNOUNCEMENTS_TOPIC, DIRECT_PREFIX, FAILOVER_TOPIC, PROBE_TOPIC_PREFIX, ROSTERS_TOPIC_PREFIX,
 };
 use headcount_presence::{Error, Event, Limits, Subscribers};
 use parking_lot::Mutex;
@@ -70,6 +69,9 @@ struct DirectListener {
 /// Called with each announcement of a node, or with `None` for a gap. It must return quickly.
 type AnnouncementListener = Box<dyn Fn(Option<&[u8]>) + Send + Sync>;
 
+/// Called with a channel of rosters and its message, or with `None` for a gap. It must return quickly.
+type RosterListener = Box<dyn Fn(&Bytes, Option<Bytes>) + Send + Sync>;
+
 /// A command for the connection task.
 enum PubSubCommand {
     Listen(DirectListener),
@@ -93,6 +95,13 @@ pub(crate) struct RedisPubSub {
 struct SharedState {
     disconnects: AtomicU64,
     after_message: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    rosters: OnceLock<RosterListener>,
+}
+
+impl SharedState {
+    fn notify_rosters(&self, channel: &Bytes, message: Option<Bytes>) {
+        self.rosters.get().inspect(|it| it(channel, message));
+    }
 }
 
 impl std::fmt::Debug for SharedState {
@@ -148,13 +157,18 @@ impl RedisPubSub {
     }
 
     /// It starts at one, and grows when the connection is lost.
-    pub(super) fn connection_number(&self) -> u64 {
+    pub(crate) fn connection_number(&self) -> u64 {
         1 + self.shared.disconnects.load(Ordering::SeqCst)
     }
 
     /// Calls `hook` after each of the application's messages, before any later notification is delivered.
     pub(crate) fn call_after_messages(&self, hook: impl Fn() + Send + Sync + 'static) {
         self.shared.after_message.get_or_init(|| Box::new(hook));
+    }
+
+    /// Sets the listener of the channels of rosters, without subscribing to any.
+    pub(crate) fn call_on_rosters(&self, listener: RosterListener) {
+        self.shared.rosters.get_or_init(|| listener);
     }
 
     /// Sets the listener of [`ANNOUNCEMENTS_TOPIC`], without subscribing to it.
@@ -199,7 +213,7 @@ impl RedisPubSub {
 
     /// Waits until the subscribers have the messages that Redis has published so far. This takes a
     /// `PING`, which concurrent callers share. Returns false if the connection fails.
-    pub(super) async fn flush(&self) -> bool {
+    pub(crate) async fn flush(&self) -> bool {
         let (caller, flushed) = oneshot::channel();
         let _ = self.commands.send(PubSubCommand::Flush(caller));
         flushed.await.is_ok()
@@ -446,6 +460,9 @@ impl PubSubTask {
             {
                 listener(None);
             }
+            if name.starts_with(ROSTERS_TOPIC_PREFIX) {
+                self.shared.notify_rosters(name, None);
+            }
             subscribers.deliver(*kind, name, &Event::Gap { missed: None });
         }
     }
@@ -546,22 +563,21 @@ impl PubSubTask {
         }
         let payload = Bytes::copy_from_slice(message.get_payload_bytes());
         if let Some(pattern) = &pattern {
-            let is_hidden =
-                topic.starts_with(DIRECT_PREFIX) && !pattern.starts_with(PRESENCE_PATTERN_PREFIX);
-            if is_hidden || is_spurious_match(pattern, &topic) {
+            if topic.starts_with(DIRECT_PREFIX) || is_spurious_match(pattern, &topic) {
                 return;
             }
         } else if topic == FAILOVER_TOPIC {
-            return self.notify_gap(self.table.receiving());
+            let is_affected =
+                |it: &&TopicKey| payload.is_empty() || !it.1.starts_with(ROSTERS_TOPIC_PREFIX);
+            return self.notify_gap(self.table.receiving().filter(is_affected));
+        } else if topic.starts_with(ROSTERS_TOPIC_PREFIX) {
+            return self.shared.notify_rosters(&topic, Some(payload));
         } else if topic == ANNOUNCEMENTS_TOPIC
             && let Some(listener) = &self.announcements
         {
             return listener(Some(&payload));
         } else if let Some(direct) = &self.direct
             && topic.starts_with(DIRECT_PREFIX)
-            && !topic.starts_with(PRESENCE_TOPIC_PREFIX)
-            && !topic.starts_with(MARKS_TOPIC_PREFIX)
-            && topic != KICKS_TOPIC
         {
             return (direct.on_message)(Some(payload));
         }
@@ -637,12 +653,6 @@ async fn with_timeout<T>(
 /// matches only the empty pattern.
 pub(crate) fn is_spurious_match(pattern: &[u8], topic: &[u8]) -> bool {
     topic.is_empty() && !pattern.is_empty()
-}
-
-/// A pattern for the notifications of the presence topics whose keys have this prefix. An ACL rule
-/// must repeat a pattern literally.
-pub(super) fn presence_pattern(key_prefix: &[u8]) -> Bytes {
-    acl_prefix_pattern(&[b"\0", key_prefix].concat()).into()
 }
 
 /// A pattern for all names with this prefix. An ACL rule cannot contain zero bytes or spaces, so `?`

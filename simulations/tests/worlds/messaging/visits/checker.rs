@@ -132,6 +132,7 @@ impl Driver<'_> {
             Fault::Restore => {
                 self.record(IncidentKind::Restore, all, Self::restore_into_new_cluster);
             }
+            Fault::Redis(_) => unreachable!("the plan is for a cluster"),
         }
     }
 

@@ -1,0 +1,83 @@
+//! Kick orders: each node ends its own guards of a player whose logins are not later than the order.
+//!
+//! An order is stored data, not a message, so it also reaches a server that was paused or cut off. A
+//! later login takes a time after the order, and is spared.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headcount_cluster::platform::executor::timeout_at;
+use headcount_presence::api::track::FieldWatch;
+use headcount_presence::internal::{LoginTime, split_names};
+use headcount_presence::types::reserved_keys::KICKS_KEY;
+use headcount_presence::{DisconnectReason, Result};
+use tokio::task::yield_now;
+use tokio::time::Instant;
+
+use super::ClusterBackend;
+
+/// How long an order is kept. A server that is cut off for longer misses it.
+const ORDER_LIFETIME_MS: u64 = 3_600_000;
+
+/// How often the orders are searched for expired ones.
+const SCAN_INTERVAL: Duration = Duration::from_mins(10);
+
+impl ClusterBackend {
+    /// Makes sure that this node follows the orders.
+    pub(super) fn follow_kicks(self: &Arc<Self>) {
+        (self.kicks_task).get_or_init(|| self.tasks.spawn(Arc::clone(self).execute_orders()));
+    }
+
+    /// Ends this node's sessions that an order covers.
+    pub(super) fn execute_order(&self, roster: &[u8], player: &[u8], order: LoginTime) {
+        for connection in self.guards.of_player(roster, player) {
+            if connection.time <= order {
+                (self.guards).evict(&connection, DisconnectReason::Requested);
+            }
+        }
+        drop(self.presence.end_kicked_sessions(roster, player, order));
+    }
+
+    /// Returns when the node has stopped.
+    async fn execute_orders(self: Arc<Self>) {
+        loop {
+            self.presence.first_kick_order().await;
+            if self.watch_orders().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns when no order is left.
+    async fn watch_orders(&self) -> Result<()> {
+        let orders = self.hash(Bytes::from_static(KICKS_KEY));
+        let mut watch = FieldWatch::open(vec![orders.clone()])?;
+        let mut scan_at = Instant::now() + SCAN_INTERVAL;
+        while self.presence.has_kick_orders() {
+            if Instant::now() >= scan_at {
+                scan_at = Instant::now() + SCAN_INTERVAL;
+                watch.scan_again();
+            }
+            if let Ok(fields) = timeout_at(scan_at, watch.next_fields()).await {
+                for field in fields? {
+                    if let Some(value) = orders.get(&field) {
+                        self.handle_order(&field, &value)?;
+                    }
+                }
+            }
+            yield_now().await;
+        }
+        Ok(())
+    }
+
+    fn handle_order(&self, field: &[u8], value: &Bytes) -> Result<()> {
+        if let Some(((roster, player), order)) = split_names(field).zip(LoginTime::parse(value)) {
+            self.execute_order(roster, player, order);
+            if self.presence.shared().now().since_ms(order.wall()) < ORDER_LIFETIME_MS {
+                return Ok(());
+            }
+        }
+        self.presence.remove_kick_order(field, value)
+    }
+}

@@ -1,0 +1,238 @@
+//! Rosters in a cluster. The leader decides seats, and each node ends its own `guards`: for `kicks`, for
+//! `exclusive` logins, and for `lost_seats`. A task starts with the first call that needs it.
+
+mod exclusive;
+mod guards;
+mod kicks;
+mod lost_seats;
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use headcount_cluster::WallMs;
+use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
+use headcount_presence::internal::{Blob, Login, LoginTime, Mark, SessionOptions, marks_key};
+use headcount_presence::{
+    ClusterPresence, DisconnectReason, Error, Present, Result, Tracked, Tracking as _,
+};
+
+use self::exclusive::ExclusiveRosters;
+use self::guards::Guards;
+use super::{RosterBackend, Visit, count_marks};
+use crate::guard::Connection;
+use crate::login_clock::LoginClock;
+use crate::tasks::Tasks;
+
+pub(crate) struct ClusterBackend {
+    pub(super) presence: ClusterPresence,
+    tasks: Tasks,
+    clock: LoginClock,
+    guards: Guards,
+    exclusive: ExclusiveRosters,
+    kicks_task: OnceLock<()>,
+    lost_seats_task: OnceLock<()>,
+}
+
+impl ClusterBackend {
+    pub(super) fn new(presence: ClusterPresence, tasks: Tasks) -> Self {
+        Self {
+            presence,
+            tasks,
+            clock: LoginClock::default(),
+            guards: Guards::default(),
+            exclusive: ExclusiveRosters::default(),
+            kicks_task: OnceLock::new(),
+            lost_seats_task: OnceLock::new(),
+        }
+    }
+
+    pub(super) async fn begin_login(
+        &self,
+        visit: Visit<'_>,
+        options: SessionOptions,
+    ) -> Result<Login> {
+        if visit.is_exclusive || options.lingers {
+            // A node's first query builds the index, in which the guard finds its player's sessions.
+            Box::pin(self.presence.count_players(visit.roster.as_bytes())).await?;
+        }
+        let list = || {
+            self.topic(visit.roster)
+                .sessions_of(visit.player.as_bytes())
+        };
+        let listed = visit.is_exclusive.then(list).unwrap_or_default();
+        let time = self.time_after(visit.roster, visit.player, &listed);
+        Ok(Login { time, options })
+    }
+
+    pub(super) fn write_login(
+        &self,
+        visit: Visit<'_>,
+        meta: &[u8],
+        login: Login,
+    ) -> impl Future<Output = Result<Tracked>> {
+        (self.presence).track_login(
+            visit.roster.as_bytes(),
+            visit.player.as_bytes(),
+            meta,
+            login,
+        )
+    }
+
+    pub(super) async fn request_seat(
+        self: &Arc<Self>,
+        visit: Visit<'_>,
+        meta: Bytes,
+        login: Login,
+        limit: usize,
+    ) -> Result<Option<Tracked>> {
+        self.follow_lost_seats();
+        let (roster, player) = (visit.roster.as_bytes(), visit.player.as_bytes());
+        let seat = self.presence.take_seat(roster, player, meta, limit, login);
+        (self.tasks.stopped.run_until_cancelled(seat).await).unwrap_or(Err(Error::Closed))
+    }
+
+    /// A new login time, which is later than the player's kick order and than these sessions.
+    fn time_after(&self, roster: &str, player: &str, sessions: &[Present]) -> LoginTime {
+        let logins = sessions.iter().filter_map(|it| it.reference.login());
+        let order = self
+            .presence
+            .kick_order(roster.as_bytes(), player.as_bytes());
+        let floor = logins.map(|it| it.time).max().max(order);
+        self.clock.next_time(self.presence.shared().now(), floor)
+    }
+
+    fn topic(&self, roster: &str) -> LocalTopic {
+        LocalTopic {
+            presence: self.presence.clone(),
+            topic: Bytes::copy_from_slice(roster.as_bytes()),
+            source: None,
+        }
+    }
+
+    fn hash(&self, key: Bytes) -> LocalHash {
+        LocalHash {
+            presence: self.presence.clone(),
+            key,
+            source: None,
+        }
+    }
+}
+
+impl RosterBackend for Arc<ClusterBackend> {
+    async fn track(
+        &self,
+        visit: Visit<'_>,
+        meta: &[u8],
+        options: SessionOptions,
+    ) -> Result<(Login, Tracked)> {
+        let login = self.begin_login(visit, options).await?;
+        Ok((login, self.write_login(visit, meta, login).await?))
+    }
+
+    async fn take_seat(
+        &self,
+        visit: Visit<'_>,
+        meta: Bytes,
+        options: SessionOptions,
+        limit: usize,
+    ) -> Result<Option<(Login, Tracked)>> {
+        let login = self.begin_login(visit, options).await?;
+        let seat = Box::pin(self.request_seat(visit, meta, login, limit)).await?;
+        Ok(seat.map(|tracked| (login, tracked)))
+    }
+
+    async fn precede_later_logins(&self) {
+        self.presence.shared().wait_for_replication().await;
+    }
+
+    async fn update(&self, connection: &Connection, meta: &[u8]) -> Result<()> {
+        connection.tracked.update(meta).await
+    }
+
+    async fn end(&self, connection: &Connection) -> Result<()> {
+        connection.tracked.end_in_place().await
+    }
+
+    async fn kick(&self, roster: &str, player: &str) -> Result<usize> {
+        let sessions = self.presence.presences_of(roster, player).await?;
+        let order = self.time_after(roster, player, &sessions);
+        // Some node must remove the order when it has expired.
+        self.follow_kicks();
+        let (roster, player) = (roster.as_bytes(), player.as_bytes());
+        self.presence.kick(roster, player, order, &sessions).await?;
+        self.execute_order(roster, player, order);
+        Ok(sessions.len())
+    }
+
+    async fn count(&self, roster: &str) -> Result<usize> {
+        Ok(self.presence.presence_count(roster).await?.players)
+    }
+
+    async fn sessions_of(&self, roster: &str, player: &str) -> Result<Vec<Present>> {
+        self.presence.presences_of(roster, player).await
+    }
+
+    async fn all_players(&self, roster: &str) -> Result<LocalTopic> {
+        Ok(self.topic(roster))
+    }
+
+    async fn followed_players(&self, roster: &str) -> Result<LocalTopic> {
+        Ok(self.topic(roster))
+    }
+
+    async fn load_players(&self, _: &str, _: &[Blob]) -> Result<Source> {
+        Ok(None)
+    }
+
+    async fn marks(&self, roster: &str) -> Result<LocalHash> {
+        Ok(self.hash(marks_key(roster.as_bytes())))
+    }
+
+    async fn mark_count(&self, roster: &str) -> Result<usize> {
+        count_marks(&self.presence, roster).await
+    }
+
+    fn now(&self) -> WallMs {
+        self.presence.shared().now()
+    }
+
+    fn add_guard(&self, connection: &Arc<Connection>) {
+        self.guards.insert(Arc::clone(connection));
+        self.follow_kicks();
+        // An order that has arrived during the login has not found this guard.
+        let order = self
+            .presence
+            .kick_order(connection.roster.as_bytes(), &connection.player);
+        if order >= Some(connection.time) {
+            self.guards.evict(connection, DisconnectReason::Requested);
+        }
+        if connection.is_seat {
+            self.check_seat(connection);
+        }
+        if connection.is_exclusive {
+            self.add_exclusive(&connection.roster, &connection.player);
+        }
+    }
+
+    fn remove_guard(&self, connection: &Connection) {
+        self.guards.remove(connection);
+        if connection.is_exclusive {
+            self.remove_exclusive(&connection.roster);
+        }
+    }
+
+    fn replace_mark(
+        &self,
+        roster: &str,
+        player: &[u8],
+        old: Option<&Bytes>,
+        new: Option<Mark>,
+    ) -> Result<()> {
+        self.presence
+            .replace_mark(roster.as_bytes(), player, old, new)
+    }
+
+    fn replica(&self) -> Option<&ClusterPresence> {
+        Some(&self.presence)
+    }
+}

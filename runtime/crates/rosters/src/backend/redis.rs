@@ -1,0 +1,138 @@
+//! Rosters on Redis, whose scripts decide seats and end the sessions that a kick or a login replaces.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headcount_cluster::WallMs;
+use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
+use headcount_presence::internal::{Blob, Login, Mark, SessionOptions};
+use headcount_presence::{ClusterPresence, Present, Result, Tracked};
+use headcount_redis::RedisPresence;
+
+use super::{RosterBackend, Visit, count_marks};
+use crate::guard::Connection;
+use crate::login_clock::LoginClock;
+
+pub(crate) struct RedisBackend {
+    pub(super) presence: RedisPresence,
+    /// It only makes references unique, because Redis orders logins by their arrival.
+    clock: LoginClock,
+}
+
+impl RedisBackend {
+    pub(super) fn new(presence: RedisPresence) -> Self {
+        Self {
+            presence,
+            clock: LoginClock::default(),
+        }
+    }
+
+    async fn log_in(
+        &self,
+        visit: Visit<'_>,
+        meta: Bytes,
+        options: SessionOptions,
+        limit: Option<usize>,
+    ) -> Result<Option<(Login, Tracked)>> {
+        let time = self.clock.next_time(self.presence.now(), None);
+        let login = Login { time, options };
+        let names = (visit.roster.as_bytes(), visit.player.as_bytes());
+        let tracked = self
+            .presence
+            .track_login(names, meta, (login, visit.is_exclusive), limit);
+        Ok(tracked.await?.map(|it| (login, it)))
+    }
+}
+
+impl RosterBackend for Arc<RedisBackend> {
+    async fn track(
+        &self,
+        visit: Visit<'_>,
+        meta: &[u8],
+        options: SessionOptions,
+    ) -> Result<(Login, Tracked)> {
+        let written = self.log_in(visit, Bytes::copy_from_slice(meta), options, None);
+        Ok(written.await?.expect("it has no limit"))
+    }
+
+    async fn take_seat(
+        &self,
+        visit: Visit<'_>,
+        meta: Bytes,
+        options: SessionOptions,
+        limit: usize,
+    ) -> Result<Option<(Login, Tracked)>> {
+        self.log_in(visit, meta, options, Some(limit)).await
+    }
+
+    async fn precede_later_logins(&self) {}
+
+    async fn update(&self, connection: &Connection, meta: &[u8]) -> Result<()> {
+        connection.tracked.update(meta).await
+    }
+
+    async fn end(&self, connection: &Connection) -> Result<()> {
+        connection.tracked.end_in_place().await
+    }
+
+    async fn kick(&self, roster: &str, player: &str) -> Result<usize> {
+        self.presence
+            .kick(roster.as_bytes(), player.as_bytes())
+            .await
+    }
+
+    async fn count(&self, roster: &str) -> Result<usize> {
+        self.presence.count_players(roster.as_bytes()).await
+    }
+
+    async fn sessions_of(&self, roster: &str, player: &str) -> Result<Vec<Present>> {
+        self.presence.presences_of(roster, player).await
+    }
+
+    async fn all_players(&self, roster: &str) -> Result<LocalTopic> {
+        self.presence.local_topic(roster.as_bytes()).await
+    }
+
+    async fn followed_players(&self, roster: &str) -> Result<LocalTopic> {
+        self.presence.followed_topic(roster.as_bytes()).await
+    }
+
+    async fn load_players(&self, roster: &str, players: &[Blob]) -> Result<Source> {
+        let hold = self
+            .presence
+            .load_players(roster.as_bytes(), players.to_vec());
+        Ok(Some(Arc::new(hold.await?)))
+    }
+
+    async fn marks(&self, roster: &str) -> Result<LocalHash> {
+        self.presence.local_marks(roster.as_bytes()).await
+    }
+
+    async fn mark_count(&self, roster: &str) -> Result<usize> {
+        count_marks(&self.presence, roster).await
+    }
+
+    fn now(&self) -> WallMs {
+        self.presence.now()
+    }
+
+    /// A session's entry itself learns of its end.
+    fn add_guard(&self, _: &Arc<Connection>) {}
+
+    fn remove_guard(&self, _: &Connection) {}
+
+    fn replace_mark(
+        &self,
+        roster: &str,
+        player: &[u8],
+        old: Option<&Bytes>,
+        new: Option<Mark>,
+    ) -> Result<()> {
+        self.presence
+            .replace_mark(roster.as_bytes(), player, old, new)
+    }
+
+    fn replica(&self) -> Option<&ClusterPresence> {
+        None
+    }
+}

@@ -1,0 +1,153 @@
+//! The guard that keeps a session in a roster.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use headcount_presence::api::json;
+use headcount_presence::api::track::Ending;
+use headcount_presence::internal::{Blob, LoginTime};
+use headcount_presence::{DisconnectReason, PresenceRef, Result, Tracked};
+use serde::Serialize;
+use tokio::sync::SetOnce;
+
+use super::backend::Backend;
+use super::services::RosterServices;
+
+/// Keeps a session in a [`Roster`](super::Roster) connected until it is dropped or its node stops. The
+/// session is then away for the roster's [`reconnect_window`](super::Roster::reconnect_window).
+#[must_use = "the session ends when this guard is dropped: keep it with `let _me = ..`, as \
+              `let _ = ..` drops it at once"]
+pub struct Guard<M> {
+    connection: Arc<Connection>,
+    backend: Backend,
+    services: Arc<RosterServices>,
+    is_released: AtomicBool,
+    meta: PhantomData<fn(M)>,
+}
+
+/// The session behind a guard.
+pub(crate) struct Connection {
+    pub(crate) tracked: Tracked,
+    pub(crate) roster: Arc<str>,
+    pub(crate) player: Blob,
+    pub(crate) time: LoginTime,
+    pub(crate) is_exclusive: bool,
+    pub(crate) is_seat: bool,
+    /// Set if one of the node's tasks has ended it.
+    pub(crate) ended: SetOnce<DisconnectReason>,
+}
+
+impl<M> Guard<M> {
+    pub(crate) fn new(
+        connection: Connection,
+        backend: &Backend,
+        services: &Arc<RosterServices>,
+    ) -> Self {
+        let connection = Arc::new(connection);
+        backend.add_guard(&connection);
+        Self {
+            connection,
+            backend: backend.clone(),
+            services: Arc::clone(services),
+            is_released: AtomicBool::new(false),
+            meta: PhantomData,
+        }
+    }
+
+    /// The identifier of this session in lists and updates.
+    pub fn reference(&self) -> PresenceRef {
+        self.connection.tracked.reference()
+    }
+
+    /// Waits until something other than this guard ends the session. Close the player's connection then.
+    /// Cancel safe.
+    ///
+    /// | reason | cause | the client should |
+    /// |---|---|---|
+    /// | `Requested` | [`kick`](super::Roster::kick) | not reconnect |
+    /// | `Replaced` | a later login, if the roster is [`exclusive`](super::Roster::exclusive) | not reconnect |
+    /// | `SeatLost` | its [seat](super::Roster::try_track) was given away while this node was Down or cut off from Redis | choose another room, or ask again later |
+    /// | `NodeStopped` | this node is leaving or has stopped | reconnect to another server |
+    pub async fn ended(&self) -> DisconnectReason {
+        let Connection { tracked, ended, .. } = &*self.connection;
+        tokio::select! {
+            biased;
+            reason = tracked.eviction().unwrap_or(ended).wait() => *reason,
+            () = self.services.leaving.cancelled() => DisconnectReason::NodeStopped,
+        }
+    }
+
+    /// Ends the session at once, with its player's sessions that are away, and waits until Redis or the
+    /// other nodes have removed it. Its seat is then free there. Like [`Tracked::end`], it skips a node
+    /// that is overdue, where the seat counts as taken until that node catches up.
+    ///
+    /// In a cluster, it spares the sessions of a server that is Down and not yet Gone, because their
+    /// guards may live. After a kick or a later login, it ends nothing.
+    ///
+    /// # Errors
+    /// Those of [`Tracked::end`]. The session still ends, but its seat may count as taken for a while.
+    ///
+    /// [`Tracked::end`]: headcount_presence::Tracked::end
+    pub async fn end(self) -> Result<()> {
+        self.backend.end(&self.connection).await
+    }
+
+    /// Does what a drop does, or unless `may_linger` what [`end`](Self::end) does, without waiting.
+    #[doc(hidden)] // for the npm package
+    pub fn release(&self, may_linger: bool) {
+        self.connection.tracked.finish(if !may_linger {
+            Ending::Ended
+        } else if self.services.leaving.is_cancelled() {
+            Ending::NodeLeft
+        } else {
+            Ending::Dropped
+        });
+        if !self.is_released.swap(true, Ordering::Relaxed) {
+            self.backend.remove_guard(&self.connection);
+        }
+    }
+
+    /// Like [`update`](Self::update), with the JSON of an `M`.
+    #[doc(hidden)] // for the npm package
+    #[allow(clippy::missing_errors_doc)]
+    pub async fn update_encoded(&self, meta: &[u8]) -> Result<()> {
+        self.backend.update(&self.connection, meta).await
+    }
+}
+
+impl<M: Serialize> Guard<M> {
+    /// Replaces the session's metadata. Every server stores it, so send positions and other frequent
+    /// changes as messages instead.
+    ///
+    /// # Errors
+    /// Those of [`Roster::track`](super::Roster::track), and [`Error::Closed`](headcount_presence::Error::Closed) after
+    /// a kick, a later login or the loss of its seat has ended the session. A failed update is not retried.
+    pub async fn update(&self, meta: &M) -> Result<()> {
+        let meta = json::encode(meta)?;
+        self.update_encoded(&meta).await
+    }
+
+    /// Like [`update`](Self::update), but never waits, for a game loop. On Redis, it queues the write
+    /// and retries it until it succeeds or is replaced. The node's later calls wait for Redis' reply.
+    ///
+    /// # Errors
+    /// Those of `update`.
+    pub fn set_meta(&self, meta: &M) -> Result<()> {
+        let meta = json::encode(meta)?;
+        self.connection.tracked.set_meta(meta)
+    }
+}
+
+impl<M> Drop for Guard<M> {
+    fn drop(&mut self) {
+        self.release(true);
+    }
+}
+
+impl<M> fmt::Debug for Guard<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Guard").field(&self.reference()).finish()
+    }
+}

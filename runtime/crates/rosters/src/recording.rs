@@ -1,0 +1,57 @@
+//! A roster's lines in the report of a simulation.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use headcount_presence::api::simulated_call::Outcome;
+use headcount_presence::api::track::PlayerChanges;
+use headcount_presence::simulation::{self, RecordKind, Simulator, record};
+
+use super::results::Decoding;
+
+impl<M> Decoding<M> {
+    pub(crate) fn record_read<'a>(
+        &'a self,
+        method: &str,
+        keys: impl IntoIterator<Item = &'a [u8]>,
+        outcome: &dyn Outcome,
+    ) {
+        if self.is_recorded() {
+            let mut args = vec![self.name.as_bytes()];
+            args.extend(keys);
+            let outcome = fmt::from_fn(|f| outcome.describe(f));
+            record(RecordKind::Call, method, &args, format_args!("{outcome}"));
+        }
+    }
+
+    pub(crate) fn record_update(&self, changes: &PlayerChanges) {
+        if self.is_recorded() {
+            record_update(self.name.as_bytes(), changes);
+        }
+    }
+
+    fn is_recorded(&self) -> bool {
+        self.is_simulated && simulation::current().is_some_and(Simulator::is_recording)
+    }
+}
+
+/// Each player has a line of their own, so that the report can follow one through a large update.
+fn record_update(roster: &[u8], changes: &PlayerChanges) {
+    let deliver = |action, args: &[&[u8]]| {
+        let count = format_args!("count {}", changes.count);
+        record(RecordKind::Delivery, action, args, count);
+    };
+    if changes.is_snapshot {
+        deliver("snapshot", &[roster]);
+    }
+    let arrived: BTreeSet<_> = changes.arrived.iter().collect();
+    for (key, sessions) in &changes.players {
+        let mut args = vec![roster, key];
+        args.extend(sessions.iter().map(|it| &it.meta[..]));
+        let is_new = arrived.contains(key);
+        deliver(if is_new { "arrived" } else { "changed" }, &args);
+    }
+    for key in &changes.gone {
+        deliver("gone", &[roster, key]);
+    }
+}
