@@ -38,6 +38,9 @@ const MAX_BATCHES_IN_FLIGHT: usize = 8;
 /// It keeps other commands from being far behind in Redis.
 const MAX_OPERATIONS_IN_FLIGHT: usize = 512;
 
+/// An attempt to register waits for a connection, but fails at once on a broken one that is not yet replaced.
+const RETRY_DELAY: Duration = Duration::from_millis(1);
+
 type InFlight = BoxFuture<'static, Result<BatchReply, RedisFault>>;
 
 #[derive(Debug)]
@@ -281,11 +284,12 @@ impl Writer {
         backoff: &mut ReconnectBackoff,
     ) -> Result<(), RedisFault> {
         let (backend, last_reply) = (Arc::clone(&self.backend), self.last_reply);
-        // An attempt without a connection has itself waited for one.
         let is_refused = last_fault.is_some_and(|it| !it.is_unanswered());
         let attempt = async {
             if is_refused {
                 sleep(backoff.next_delay().min(backend.lease / 10)).await;
+            } else if last_fault.is_some() {
+                sleep(RETRY_DELAY).await;
             }
             self.register().await
         };
