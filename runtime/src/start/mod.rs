@@ -241,7 +241,8 @@ fn start_roster_tasks(
     }
     let spawn = move |task| node_thread.spawn(move || task);
     let process = (me.node.whole(), me.origin().0);
-    RosterServices::in_cluster(process, presence.clone(), stopped, spawn)
+    let application = ClusterPresence::new(presence.shared());
+    RosterServices::in_cluster(process, application, stopped, spawn)
 }
 
 /// Runs the node from startup until it stops.

@@ -24,7 +24,10 @@ use crate::login_clock::LoginClock;
 use crate::tasks::Tasks;
 
 pub(crate) struct ClusterBackend {
+    /// Its calls do not wait until the node is ready. It serves the tasks, and writes that have had their turn.
     pub(super) presence: ClusterPresence,
+    /// The application's handle, whose calls do.
+    waiting: ClusterPresence,
     tasks: Tasks,
     clock: LoginClock,
     guards: Guards,
@@ -36,7 +39,8 @@ pub(crate) struct ClusterBackend {
 impl ClusterBackend {
     pub(super) fn new(presence: ClusterPresence, tasks: Tasks) -> Self {
         Self {
-            presence,
+            presence: presence.before_ready(),
+            waiting: presence,
             tasks,
             clock: LoginClock::default(),
             guards: Guards::default(),
@@ -165,19 +169,22 @@ impl RosterBackend for Arc<ClusterBackend> {
     }
 
     async fn count(&self, roster: &str) -> Result<usize> {
-        Ok(self.presence.presence_count(roster).await?.players)
+        Ok(self.waiting.presence_count(roster).await?.players)
     }
 
     async fn sessions_of(&self, roster: &str, player: &str) -> Result<Vec<Present>> {
-        self.presence.presences_of(roster, player).await
+        self.waiting.presences_of(roster, player).await
     }
 
     async fn all_players(&self, roster: &str) -> Result<LocalTopic> {
-        Ok(self.topic(roster))
+        Ok(LocalTopic {
+            presence: self.waiting.clone(),
+            ..self.topic(roster)
+        })
     }
 
     async fn followed_players(&self, roster: &str) -> Result<LocalTopic> {
-        Ok(self.topic(roster))
+        self.all_players(roster).await
     }
 
     async fn load_players(&self, _: &str, _: &[Blob]) -> Result<Source> {
@@ -233,6 +240,6 @@ impl RosterBackend for Arc<ClusterBackend> {
     }
 
     fn replica(&self) -> Option<&ClusterPresence> {
-        Some(&self.presence)
+        Some(&self.waiting)
     }
 }
