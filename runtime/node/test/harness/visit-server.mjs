@@ -7,7 +7,9 @@ import { Node } from "headcount";
 
 const [READ_INTERVAL_MS, UPDATE_INTERVAL_MS, HANDLING_TIME_MS] = [300, 2300, 250];
 
-const [{ options, seats, after, tabs, kicks, reportsGaps }, startedAt] = process.argv.slice(2).map((text) => JSON.parse(text));
+const [{ options, seats, after, tabs, kicks, reportsGaps }, startedAt] = process.argv
+  .slice(2)
+  .map((text) => JSON.parse(text));
 const now = () => (performance.timeOrigin + performance.now()) / 1000 - startedAt;
 const reach = (time) => sleep(Math.max(0, time - now()) * 1000);
 const reportAt = (time, ...words) => fs.writeSync(1, `${[time, ...words].join(" ")}\n`);
