@@ -23,6 +23,7 @@ pub mod types;
 /// Internals for servers that execute [batches](api::batch) of commands under one lock.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::api::history::checks::{Retention, check_history_topic};
     pub use crate::api::sorted_index::{LiveIndex, SortedScores};
     pub use crate::collections::blob::Blob;
     #[cfg(debug_assertions)]
@@ -46,7 +47,7 @@ pub mod internal {
         COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX, client_presence_location, join_names,
         mark_field, marks_key, parse_field, session_field, split_names, topic_key,
     };
-    pub use crate::replica::presences::login::{Login, LoginTime, SessionOptions};
+    pub use crate::replica::presences::login::{KickOrder, Login, LoginTime, SessionOptions};
     pub use crate::replica::presences::mark::{Cause, Departure, Mark};
     pub use crate::replica::presences::presences_from_fields;
     pub use crate::replica::reads::presence_inspect::{
@@ -62,6 +63,7 @@ pub mod internal {
     pub use crate::telemetry::histogram::{Histogram, HistogramTotals};
     pub use crate::telemetry::hot_names::READS_PER_SAMPLE;
     pub use crate::types::database::Database;
+    pub use crate::types::disconnect_reason::Eviction;
     pub use crate::types::message_id::StreamId;
     pub use crate::types::notification_flags::NotificationFlags;
     pub use crate::types::score::{ReplaceScore, Score, ScoreUpdate};

@@ -9,6 +9,7 @@ use crate::any_presence::AnyPresence;
 use crate::channel::Channel;
 use crate::config::Layers;
 use crate::data::{Counter, Hash, Key, Set};
+use crate::history::History;
 use crate::node::{Node, NodeBuilder, NodeError, StopReason};
 #[cfg(feature = "redis")]
 use crate::redis_node::RedisNode;
@@ -92,6 +93,15 @@ impl AnyNode {
             Backend::Cluster(node) => Channel::new(self.presence(), &node.codec, name.as_ref()),
             #[cfg(feature = "redis")]
             Backend::Redis(node) => node.channel(name),
+        }
+    }
+
+    /// Like [`Node::history`].
+    pub fn history<T>(&self, name: impl AsRef<str>) -> History<T> {
+        match &self.0 {
+            Backend::Cluster(node) => History::new(self.presence(), &node.codec, name.as_ref()),
+            #[cfg(feature = "redis")]
+            Backend::Redis(node) => node.history(name),
         }
     }
 

@@ -28,7 +28,7 @@
 //! ```
 //!
 //! The futures work on any executor, and a game loop needs none: see [`Call`] and [`block_on`].
-//! Continue with [`roster`] for who is online, [`channel`] for messages, [`presence`] for data, or
+//! Continue with [`roster`] for who is online, [`channel`] and [`history`] for messages, [`presence`] for data, or
 //! [`actors`] for matches. The manual, with its tutorials and guides, starts at
 //! `docs/README.md` in the repository.
 //!
@@ -45,6 +45,7 @@ pub mod config;
 pub mod data;
 #[doc(hidden)] // for the CLI
 pub mod doctor;
+pub mod history;
 mod metrics;
 pub mod node;
 mod persistence;

@@ -8,13 +8,15 @@
 //! equivalent to a crash, and [`RedisNode::leave`] leaves gracefully. A drop has nothing to flush,
 //! because a write returns only when Redis has executed it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Write as _};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use headcount_cluster::MemberState;
-use headcount_presence::Error;
 use headcount_presence::api::json::Codec;
+use headcount_presence::{Error, Tracked};
 use headcount_redis::{
     Membership, RedisBuilder, RedisMember, RedisMembers, RedisPresence, RedisStats,
 };
@@ -22,12 +24,14 @@ use headcount_rooms::Application;
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use headcount_rosters::{Roster, RosterServices};
 use headcount_rpc::Requests;
+use tokio::sync::Mutex;
 use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, dispatcher, warn};
 
 use crate::channel::Channel;
 use crate::config::Config;
 use crate::data::{Counter, Hash, Key, Set};
+use crate::history::History;
 use crate::node::{NodeBuilder, NodeError};
 
 impl NodeBuilder {
@@ -93,6 +97,7 @@ impl RedisNodeBuilder {
             inner: Arc::new(membership),
             namespaces: Arc::default(),
             codec: Arc::default(),
+            console_sessions: Arc::default(),
         })
     }
 }
@@ -105,6 +110,8 @@ pub struct RedisNode {
     namespaces: Arc<Namespaces>,
     codec: Arc<Codec>,
     rosters: Arc<RosterServices>,
+    /// The sessions of the console's `TRACK`, by topic, key and id.
+    pub(crate) console_sessions: Arc<Mutex<BTreeMap<[Bytes; 3], Tracked>>>,
 }
 
 impl fmt::Debug for RedisNode {
@@ -124,6 +131,11 @@ impl RedisNode {
     /// Like [`Node::channel`](crate::Node::channel).
     pub fn channel<T>(&self, name: impl AsRef<str>) -> Channel<T> {
         Channel::new(self.presence().into(), &self.codec, name.as_ref())
+    }
+
+    /// Like [`Node::history`](crate::Node::history).
+    pub fn history<T>(&self, name: impl AsRef<str>) -> History<T> {
+        History::new(self.presence().into(), &self.codec, name.as_ref())
     }
 
     /// Like [`Node::set`](crate::Node::set).

@@ -30,7 +30,7 @@ const LAYERS: [(&str, &str); 7] = [
     ),
     (
         "runtime",
-        "call config persistence simulation any_presence channel data node redis_node \
+        "call config persistence simulation any_presence channel history data node redis_node \
          any_node service backup doctor metrics server start relays api",
     ),
     ("simulations", "shared simulator verification cli+main"),

@@ -9,13 +9,14 @@ use std::task::Poll;
 use std::time::Duration;
 
 use crate::{
-    Arg, Args, CountUpdates, PresenceCount, PresenceDiffs, PresencePage, Presences, Present,
-    Result, Subscription, Tracked, Ttl, Values,
+    Arg, Args, CountUpdates, HistoryMessage, MessageId, PresenceCount, PresenceDiffs, PresencePage,
+    Presences, Present, Result, Subscription, Tracked, Ttl, Values,
 };
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use headcount_cluster::platform::executor;
+use headcount_cluster::platform::sync_stream::SyncStream;
 use tokio::time::Instant;
 
 use crate::simulation::{Delay, FailedCall, RecordKind, Simulator, current, record};
@@ -222,6 +223,8 @@ outcomes! {
     Presences => |it| list(it.keys().cloned());
     PresencePage => |it| list(it.presences.keys().cloned());
     Present => |it| shown(&it.meta);
+    MessageId => |it| format_args!("{it}");
+    HistoryMessage => |it| format_args!("{}: {:?}", it.id, shown(&it.payload));
     PresenceCount => |it| format_args!("{:?}: {} players", shown(&it.topic), it.players);
     (Bytes, Bytes) => |(name, value)| format_args!("{:?}: {:?}", shown(name), shown(value));
 }
@@ -244,6 +247,12 @@ impl<T: Outcome> Outcome for Option<T> {
         if let Some(outcome) = self {
             outcome.observe(name);
         }
+    }
+}
+
+impl<T> Outcome for SyncStream<T> {
+    fn describe(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("subscribed")
     }
 }
 

@@ -41,7 +41,8 @@ impl MessageId {
         Self(time.0.saturating_mul(1 << SEQUENCE_BITS))
     }
 
-    pub(crate) fn time(self) -> WallMs {
+    #[doc(hidden)] // for the Redis backend
+    pub fn time(self) -> WallMs {
         WallMs(self.0 >> SEQUENCE_BITS)
     }
 

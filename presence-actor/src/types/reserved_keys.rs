@@ -279,6 +279,8 @@ pub const FAILOVER_TOPIC: &[u8] = b"\0headcount:failover:1";
 pub const ROSTERS_PREFIX: &[u8] = b"headcount:2:{0}:";
 /// The prefix of their channels.
 pub const ROSTERS_TOPIC_PREFIX: &[u8] = b"\0headcount:2:{0}:";
+/// The prefix of a history's stream, and of the channel of its notifications.
+pub const HISTORY_STREAM_PREFIX: &[u8] = b"headcount:history-stream:1:";
 /// The broadcast topic. Its message format is version 1; a new format needs a new topic.
 pub const BROADCAST_TOPIC: &[u8] = b"\0headcount:all:1";
 pub const NODE_TOPIC_PREFIX: &str = "\0headcount:to:";

@@ -40,6 +40,7 @@ export {
   type Sessions,
 } from "./data/presence.js";
 export { Channel, type ChannelSubscribeOptions } from "./data/channel.js";
+export { TypedHistory, type TypedHistoryMessage, type TypedHistoryOptions } from "./data/typed-history.js";
 export type { ValueOptions } from "./data/json-values.js";
 export {
   Roster,

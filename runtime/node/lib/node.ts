@@ -22,6 +22,7 @@ import { type ClusterFeature, unsupportedError } from "./native/redis-backend.js
 import { RoomHost } from "./native/room-host.js";
 import { Namespace, Rooms, type RoomsOptions } from "./game/rooms.js";
 import { Roster, type RosterOptions } from "./data/roster.js";
+import { TypedHistory, type TypedHistoryOptions } from "./data/typed-history.js";
 import { isSignal, untilAborted } from "./native/scope.js";
 import { openStream, startStream } from "./native/streams.js";
 import { warn } from "./warnings.js";
@@ -275,6 +276,11 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Returns a pub/sub topic with messages of type `Message`. */
   channel<Message = unknown>(name: string, options: ValueOptions<Message> = {}): Channel<Message> {
     return new Channel(this.presence, name, options);
+  }
+
+  /** Returns a topic that keeps its last messages, of type `Value`. It is unrelated to the channel of that name. */
+  history<Value = unknown>(name: string, options: TypedHistoryOptions<Value> = {}): TypedHistory<Value> {
+    return new TypedHistory(this.presence, this.#dispatcher, name, options);
   }
 
   /** Returns a handle to the actors of a kind. The actors are hosted by Rust nodes. */

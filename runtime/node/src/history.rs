@@ -1,14 +1,14 @@
 //! Topic history.
 
 use bytes::Bytes;
-use headcount::pubsub::{History, HistoryMessage};
-use headcount::{HistoryEvent, MessageId};
+use futures::StreamExt as _;
+use headcount::history::AnyHistory;
+use headcount::pubsub::HistoryMessage;
+use headcount::{HistoryEvent, MessageId, RedisCallKind};
 use napi_derive::napi;
 
 use crate::bridge::event_queue::{CallId, QueuedEvent};
-use crate::bridge::js_values::{
-    CodedError, Data, ReturnValue, command_error, timeout_from_millis, unsupported_error,
-};
+use crate::bridge::js_values::{CodedError, Data, ReturnValue, command_error, timeout_from_millis};
 use crate::commands::return_or_queue;
 use crate::presence_handles::{Handle, with_handle};
 use crate::streams::spawn_stream;
@@ -24,7 +24,7 @@ pub fn history_publish(
     call: CallId,
 ) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
-        let mut history = open(handle, &topic)?;
+        let mut history = open(handle, &topic);
         if let Some(max_len) = max_len {
             // A negative number or `NaN` becomes zero, which `publish` refuses.
             history = history.max_len(max_len as usize);
@@ -33,10 +33,15 @@ pub fn history_publish(
             history = history.max_age(timeout_from_millis(max_age_ms));
         }
         let message = Bytes::from(message);
-        return_or_queue(handle, call, async move {
-            let id = history.publish(message).await?;
+        let publishing = async move {
+            let id = history.publish(&message).await?;
             Ok(ReturnValue::Text(id.to_string()))
-        })
+        };
+        return_or_queue(
+            handle,
+            call,
+            handle.in_order(RedisCallKind::Command, publishing),
+        )
     })
 }
 
@@ -44,10 +49,13 @@ pub fn history_publish(
 #[napi]
 pub fn history_clear(handle_id: u32, topic: Data, call: CallId) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
-        let history = open(handle, &topic)?;
-        return_or_queue(handle, call, async move {
-            history.clear().await.map(|()| ReturnValue::Null)
-        })
+        let history = open(handle, &topic);
+        let clearing = async move { history.clear().await.map(|()| ReturnValue::Null) };
+        return_or_queue(
+            handle,
+            call,
+            handle.in_order(RedisCallKind::Command, clearing),
+        )
     })
 }
 
@@ -55,10 +63,34 @@ pub fn history_clear(handle_id: u32, topic: Data, call: CallId) -> Result<Return
 #[napi]
 pub fn history_recent(handle_id: u32, topic: Data, count: f64) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
-        let messages = open(handle, &topic)?.recent(count as usize);
+        let messages = handle.cluster()?.history(&*topic).recent(count as usize);
         let messages = messages.map_err(|error| command_error(&error))?;
         let values = messages.iter().map(|it| to_value(it, handle.is_raw));
         Ok(ReturnValue::List(values.collect()))
+    })
+}
+
+/// The same on any backend, once the node is ready.
+#[napi]
+pub fn history_read(
+    handle_id: u32,
+    topic: Data,
+    count: f64,
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
+    with_handle(handle_id, |handle| {
+        let (history, is_raw) = (open(handle, &topic), handle.is_raw);
+        let reading = async move {
+            let messages = history.recent(count as usize).await?;
+            Ok(ReturnValue::List(
+                messages.iter().map(|it| to_value(it, is_raw)).collect(),
+            ))
+        };
+        return_or_queue(
+            handle,
+            call,
+            handle.in_order(RedisCallKind::Command, reading),
+        )
     })
 }
 
@@ -73,13 +105,14 @@ pub fn history_subscribe(
     let after = after.map(|id| id.parse::<MessageId>()).transpose();
     let after = after.map_err(|error| command_error(&error))?;
     with_handle(handle_id, |handle| {
-        let presence = handle.without_session();
-        let history = (presence.cluster().ok_or_else(unsupported_error)?).history(&*topic);
+        let history = AnyHistory::new(handle.without_session(), &topic);
+        let subscribing = async move { history.subscribe(after).await };
+        let subscribing = handle.in_order(RedisCallKind::Conversation, subscribing);
         let Handle { queue, is_raw, .. } = handle.clone();
         spawn_stream(stream, handle, async move {
-            let mut subscription = history.subscribe(after).await?;
+            let mut subscription = subscribing.await?;
             queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
-            while let Some(event) = subscription.recv().await {
+            while let Some(event) = subscription.next().await {
                 let item = if let HistoryEvent::Message(message) = event {
                     to_value(&message, is_raw)
                 } else {
@@ -94,8 +127,8 @@ pub fn history_subscribe(
     })
 }
 
-fn open(handle: &Handle, topic: &[u8]) -> Result<History, CodedError> {
-    Ok(handle.cluster()?.history(topic))
+fn open(handle: &Handle, topic: &[u8]) -> AnyHistory {
+    AnyHistory::new(handle.presence.clone(), topic)
 }
 
 fn to_value(message: &HistoryMessage, is_raw: bool) -> ReturnValue {

@@ -138,12 +138,13 @@ pub fn end_dropped(roster: RosterName, key: String, reference: String) -> Result
 pub fn roster_kick(
     roster: RosterName,
     key: String,
+    reason: String,
     call: CallId,
 ) -> Result<ReturnValue, CodedError> {
     with_handle(roster.handle, |handle| {
         roster.query(call, |roster| {
             handle.in_order(RedisCallKind::Conversation, async move {
-                roster.kick(key).await
+                roster.kick_with_reason(key, reason).await
             })
         })
     })

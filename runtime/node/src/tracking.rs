@@ -145,7 +145,7 @@ pub fn update_tracked(
     })
 }
 
-/// Completes `call` with the reason when something else has ended a roster's session.
+/// Completes `call` when something else has ended a roster's session, with the reason and any text of a kick.
 #[napi]
 pub fn await_ended(
     handle_id: u32,
@@ -165,7 +165,10 @@ pub fn await_ended(
                 DisconnectReason::SeatLost => "seatLost",
                 _ => "nodeStopped",
             };
-            Ok(ReturnValue::Text(reason.to_owned()))
+            let texts = [Some(reason), guard.kick_reason()].into_iter().flatten();
+            Ok(ReturnValue::List(
+                texts.map(|it| ReturnValue::Text(it.to_owned())).collect(),
+            ))
         })
     })
 }

@@ -59,6 +59,7 @@ use crate::any_presence::AnyPresence;
 use crate::channel::Channel;
 use crate::config::Config;
 use crate::data::{Counter, Hash, Key, Set};
+use crate::history::History;
 use crate::persistence::{DiskHandle, SyncTimes};
 
 #[doc(inline)]
@@ -189,6 +190,11 @@ impl Node {
     /// Returns a handle to a pub/sub topic with messages of type `T`.
     pub fn channel<T>(&self, name: impl AsRef<str>) -> Channel<T> {
         Channel::new(self.presence().into(), &self.codec, name.as_ref())
+    }
+
+    /// Returns a handle to a [topic that keeps its last messages](crate::history) of type `T`.
+    pub fn history<T>(&self, name: impl AsRef<str>) -> History<T> {
+        History::new(self.presence().into(), &self.codec, name.as_ref())
     }
 
     /// Returns a handle to a [shared set with members of type `T`](crate::data).

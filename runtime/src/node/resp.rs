@@ -123,6 +123,20 @@ impl headcount_resp::Node for Served {
         award(&self.0.services, leaderboard, player, for_match, points).boxed_local()
     }
 
+    fn kick<'a>(
+        &'a self,
+        roster: &'a str,
+        player: &'a str,
+        reason: &'a str,
+    ) -> LocalBoxFuture<'a, Result<usize, Error>> {
+        Box::pin(async move {
+            self.0
+                .roster::<()>(roster)
+                .kick_with_reason(player, reason)
+                .await
+        })
+    }
+
     fn health(&self) -> Health {
         self.0.health()
     }

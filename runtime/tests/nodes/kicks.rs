@@ -18,6 +18,8 @@ const LONG: Duration = Duration::from_mins(10);
 on_each_backend!(
     a_kick_ends_all_of_a_player_s_sessions_and_frees_their_seat,
     a_kick_spares_the_next_login_and_no_update_undoes_it,
+    each_guard_has_the_reason_of_its_own_kick,
+    sessions_are_listed_with_the_latest_login_first,
     a_later_exclusive_login_takes_over_the_seat_without_a_gap,
     exactly_one_of_simultaneous_exclusive_logins_remains,
     a_guard_reports_that_its_node_leaves,
@@ -140,4 +142,48 @@ async fn a_guard_reports_that_its_node_leaves(a: AnyNode, _: AnyNode) {
     assert!(!has_ended(&guard));
     a.leave().await.unwrap();
     assert_eq!(ended(&guard).await, DisconnectReason::NodeStopped);
+}
+
+async fn each_guard_has_the_reason_of_its_own_kick(a: AnyNode, b: AnyNode) {
+    let [here, there] = [&a, &b].map(|it| it.roster::<u32>("online"));
+    let longest = "é".repeat(61) + " ";
+    let mut kicked = Vec::new();
+    for reason in [Some("two words"), None, Some(&longest)] {
+        let guard = here.track("ann", &1).await.unwrap();
+        assert_eq!(guard.kick_reason(), None);
+        until_listed(&there, "ann", &[1]).await;
+        let kick = there.kick_with_reason("ann", reason.unwrap_or_default());
+        assert_eq!(kick.await, Ok(1));
+        assert_eq!(ended(&guard).await, DisconnectReason::Requested);
+        kicked.push((guard, reason));
+    }
+    for (guard, reason) in &kicked {
+        assert_eq!(guard.kick_reason(), *reason);
+    }
+
+    let guard = here.track("ann", &1).await.unwrap();
+    let refused = here.kick_with_reason("ann", "x".repeat(124)).await;
+    assert!(matches!(refused, Err(Error::TooLarge { limit: 123, .. })));
+    assert!(!has_ended(&guard));
+}
+
+async fn sessions_are_listed_with_the_latest_login_first(a: AnyNode, b: AnyNode) {
+    let rosters = [&a, &b].map(|it| it.roster::<u32>("online").reconnect_window(LONG));
+    let mut guards = Vec::new();
+    for tab in 0..5 {
+        guards.push(rosters[tab as usize % 2].track("ann", &tab).await.unwrap());
+        // On Redis, a server knows the clock only to within a round trip.
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    guards.truncate(3);
+    for roster in &rosters {
+        until("the order is that of the logins", async || {
+            let sessions = roster.list().await.unwrap().remove("ann").unwrap();
+            sessions
+                .iter()
+                .map(|it| it.meta.unwrap())
+                .eq([2, 1, 0, 4, 3])
+        })
+        .await;
+    }
 }

@@ -12,6 +12,7 @@ mod early_drop;
 mod files;
 mod followers;
 mod game_loop;
+mod histories;
 mod keys;
 mod kicks;
 mod large_join;

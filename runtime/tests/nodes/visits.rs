@@ -23,6 +23,7 @@ on_each_backend!(
     end_also_ends_the_player_s_lingering_sessions,
     a_player_s_logins_drops_and_ends_take_effect_in_their_order,
     durations_beyond_their_limits_are_refused,
+    the_longest_name_that_offline_accepts_gets_its_events,
     a_session_that_is_away_says_so_and_follows_the_connected_ones,
     an_event_has_the_time_the_cause_and_the_metadata_of_the_last_session,
     an_event_returns_until_it_is_acknowledged,
@@ -99,7 +100,7 @@ async fn end_also_ends_the_player_s_lingering_sessions(a: AnyNode, b: AnyNode) {
     });
     let (closed, quitting, other) = (closed.await, quitting.await, other.await);
     drop(closed);
-    assert_eq!(metas(&table, "ann").await, [2, 3, 1]);
+    assert_eq!(metas(&table, "ann").await, [3, 2, 1]);
     quitting.end().await.unwrap();
     assert_eq!(metas(&table, "ann").await, [3]);
     other.end().await.unwrap();
@@ -116,7 +117,7 @@ async fn a_player_s_logins_drops_and_ends_take_effect_in_their_order(a: AnyNode,
             drop(first);
             assert_eq!(metas(&table, &player).await, [2, 1]);
             let third = table.track(&player, &3).await.unwrap();
-            assert_eq!(metas(&table, &player).await, [2, 3]);
+            assert_eq!(metas(&table, &player).await, [3, 2]);
             drop(second);
             third.end().await.unwrap();
             assert_eq!(metas(&table, &player).await, [0; 0]);
@@ -342,4 +343,18 @@ async fn sessions_linger_through_a_graceful_leave_on_redis() {
     let b = headcount::Node::builder("c").redis(server.options().lease(9 * SECOND));
     let b = Box::pin(b.start()).await.unwrap();
     Box::pin(sessions_linger_through_a_graceful_leave(a, b.into())).await;
+}
+
+async fn the_longest_name_that_offline_accepts_gets_its_events(a: AnyNode, _: AnyNode) {
+    for length in (4_000..4_096).rev() {
+        let online = a.roster::<()>("n".repeat(length)).report_offline();
+        match online.offline(SECOND).await {
+            Ok(mut events) => {
+                drop(online.track("ann", &()).await.unwrap());
+                return assert_eq!(next(&mut events).await.key(), "ann");
+            }
+            Err(error) => assert!(matches!(error, Error::TooLarge { .. }), "{error}"),
+        }
+    }
+    panic!("no name is accepted");
 }

@@ -85,7 +85,8 @@ async fn a_missing_command_stops_the_start_with_its_name() {
     let manual = include_str!("../../../docs/guides/backend/redis-backend.md");
     let (_, acl) = manual.split_once("redis-cli ACL SETUSER").unwrap();
     let (acl, _) = acl.split_once("```").unwrap();
-    let optional = "select info role scan psubscribe client|id client|unblock pubsub|channels";
+    let optional = "select info role scan psubscribe client|id client|unblock pubsub|channels \
+                    xadd xtrim xrange xrevrange";
     let (server, options) = Server::with_minimal_acl().await;
     if server.info("server").await.contains("redis_version:6.") {
         return;

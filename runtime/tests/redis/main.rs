@@ -18,6 +18,7 @@ mod failover;
 mod faults;
 mod full_redis;
 mod gaps;
+mod histories;
 mod import;
 mod installations;
 mod interop;

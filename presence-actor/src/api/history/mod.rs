@@ -4,6 +4,7 @@
 //! the local replica, and a watch wakes them. Nothing is delivered through pub/sub, so a broken link
 //! or a slow subscriber loses no message that is still stored.
 
+pub(crate) mod checks;
 mod cursor;
 mod subscription;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use self::checks::{Retention, check_history_topic};
 pub use self::cursor::HistoryEvent;
 pub use self::subscription::HistorySubscription;
 use crate::api::handle::{Access, ClusterPresence, HasHandle as _};
@@ -23,13 +25,11 @@ use crate::format::atomic::{AtomicCommand, AtomicReply, Edit};
 use crate::format::encoding::history::StoredMessage;
 use crate::types::args::Arg;
 use crate::types::error::{Error, Result};
-use crate::types::limits::{MAX_HISTORY_AGE, MAX_HISTORY_LEN};
 use crate::types::message_id::MessageId;
 use crate::types::reserved_keys::HISTORY_PREFIX;
 
-const DEFAULT_MAX_LEN: usize = 1000;
-
-/// A topic that keeps its last messages, such as a guild's chat. The handle is cheap to create.
+/// A topic that keeps its last messages as bytes, in a cluster. The handle is cheap to create. For typed
+/// messages on either backend, use the node's `history`.
 ///
 /// The limits belong to the handle and are applied by each [`publish`](Self::publish), as with
 /// Redis's `XADD MAXLEN`. These topics are unrelated to those of
@@ -56,8 +56,7 @@ const DEFAULT_MAX_LEN: usize = 1000;
 pub struct History {
     presence: ClusterPresence,
     key: Blob,
-    max_len: usize,
-    max_age: Option<Duration>,
+    retention: Retention,
 }
 
 /// A message of a [`History`].
@@ -68,6 +67,14 @@ pub struct HistoryMessage {
     pub id: MessageId,
     /// The published bytes.
     pub payload: Bytes,
+}
+
+impl HistoryMessage {
+    /// A message of another backend.
+    #[doc(hidden)]
+    pub fn of_backend(id: MessageId, payload: Bytes) -> Self {
+        Self { id, payload }
+    }
 }
 
 impl From<&StoredMessage<'_>> for HistoryMessage {
@@ -87,8 +94,7 @@ impl ClusterPresence {
         History {
             presence: self.with_shared_entries(),
             key: [HISTORY_PREFIX, &topic.arg_bytes()].concat()[..].into(),
-            max_len: DEFAULT_MAX_LEN,
-            max_age: None,
+            retention: Retention::default(),
         }
     }
 }
@@ -103,7 +109,7 @@ impl LocalPresence {
 impl History {
     /// Sets how many messages are kept, from 1 to 100,000. The default is 1,000.
     pub fn max_len(mut self, messages: usize) -> Self {
-        self.max_len = messages;
+        self.retention.max_len = messages;
         self
     }
 
@@ -112,7 +118,7 @@ impl History {
     ///
     /// A topic is freed within ten minutes after its newest message has aged out.
     pub fn max_age(mut self, age: Duration) -> Self {
-        self.max_age = Some(age);
+        self.retention.max_age = Some(age);
         self
     }
 
@@ -132,18 +138,11 @@ impl History {
     /// The errors of [`set_nx`](crate::Presence::set_nx); [`Error::InvalidHistory`] for a limit that
     /// is out of range.
     pub async fn publish(&self, payload: impl Arg) -> Result<MessageId> {
-        let invalid = |reason| Err(Error::InvalidHistory { reason });
-        if !(1..=MAX_HISTORY_LEN).contains(&self.max_len) {
-            return invalid("a history's max_len must be between 1 and 100000 messages");
-        }
-        let ages = Duration::from_millis(1)..=MAX_HISTORY_AGE;
-        if self.max_age.is_some_and(|age| !ages.contains(&age)) {
-            return invalid("a history's max_age must be between one millisecond and ten years");
-        }
+        self.retention.check()?;
         let edit = Edit::AppendMessage {
             payload: payload.arg_bytes().into(),
-            max_len: self.max_len as u32,
-            max_age_ms: self.max_age.map(|age| age.as_millis() as u64),
+            max_len: self.retention.max_len as u32,
+            max_age_ms: self.retention.max_age.map(|age| age.as_millis() as u64),
         };
         let reply = self.execute(edit).await?;
         Ok(MessageId(reply.into_number() as u64))
@@ -202,19 +201,8 @@ impl History {
     }
 
     fn check_topic(&self) -> Result<()> {
-        if *self.key == *HISTORY_PREFIX {
-            return Err(Error::EmptyName { what: "topic" });
-        }
         let limit = self.presence.read(|state, _| state.limits().max_key_bytes);
-        if self.key.len() <= limit {
-            return Ok(());
-        }
-        Err(Error::TooLarge {
-            what: "topic",
-            bytes: self.key.len() - HISTORY_PREFIX.len(),
-            limit: limit.saturating_sub(HISTORY_PREFIX.len()),
-            name: "max_key_bytes",
-        })
+        check_history_topic(&self.key[HISTORY_PREFIX.len()..], limit)
     }
 }
 

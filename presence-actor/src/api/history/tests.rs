@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use headcount_cluster::{WallClock, WallMs};
 
 use super::*;
-use crate::types::limits::{HISTORY_LINGER, MAX_TRIMMED_PER_PUBLISH};
+use crate::types::limits::{HISTORY_LINGER, MAX_HISTORY_AGE, MAX_TRIMMED_PER_PUBLISH};
 use crate::{Limits, Presence as _};
 
 const MINUTE: Duration = Duration::from_mins(1);

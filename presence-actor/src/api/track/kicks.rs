@@ -12,7 +12,7 @@ use super::departures::{Location, end_sessions};
 use crate::api::handle::ClusterPresence;
 use crate::format::dot::Owner;
 use crate::replica::presences::keys::join_names;
-use crate::replica::presences::login::LoginTime;
+use crate::replica::presences::login::{KickOrder, LoginTime};
 use crate::replica::presences::{PresenceRef, Present};
 use crate::types::error::Result;
 use crate::types::reserved_keys::KICKS_KEY;
@@ -25,24 +25,24 @@ impl ClusterPresence {
         &self,
         topic: &[u8],
         player: &[u8],
-        order: LoginTime,
+        order: &KickOrder,
         sessions: &[Present],
     ) -> Result<()> {
-        let (field, time) = (join_names(topic, player), order.0.to_string());
+        let (field, value) = (join_names(topic, player), order.encode());
         self.write(|state, _, now| {
-            (state.replica).hset(Owner::SHARED, KICKS_KEY, &[&field, time.as_bytes()], now)?;
+            (state.replica).hset(Owner::SHARED, KICKS_KEY, &[&field, &value], now)?;
             let locate = |it: &Present| Location::new(topic, player, it.reference);
             end_sessions(state, sessions.iter().map(locate), now)
         })?;
         self.shared().replicate().await
     }
 
-    /// The time up to which a player's logins are kicked.
-    pub fn kick_order(&self, topic: &[u8], player: &[u8]) -> Option<LoginTime> {
+    /// A player's order.
+    pub fn kick_order(&self, topic: &[u8], player: &[u8]) -> Option<KickOrder> {
         self.read(|state, now| {
             state.keyspace.ledger.has_kick_orders().then_some(())?;
             let order = state.hget(KICKS_KEY, &join_names(topic, player), now);
-            LoginTime::parse(&order.ok()??)
+            KickOrder::parse(&order.ok()??)
         })
     }
 

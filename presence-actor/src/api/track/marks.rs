@@ -12,6 +12,9 @@ use crate::replica::presences::keys::{mark_field, marks_key, topic_key};
 use crate::replica::presences::mark::{Departure, Mark};
 use crate::types::error::{Error, Result};
 
+/// It keeps the changes of a player with thousands of sessions from taking quadratic time.
+const MAX_SEARCHED_SESSIONS: usize = 16;
+
 /// A roster's sessions and its offline marks, in one replica.
 #[derive(Debug, Clone)]
 pub struct MarkedRoster {
@@ -72,6 +75,20 @@ impl MarkedRoster {
             let session = sessions().find(|it| !it.is_away);
             let session = session.or_else(|| sessions().next().filter(|_| may_be_away))?;
             Some(session.reference)
+        })
+    }
+
+    /// One of a player's first few sessions that is connected, and is not this one.
+    pub fn other_connected_session(&self, player: &[u8], than: PresenceRef) -> Option<PresenceRef> {
+        self.sessions.presence.read(|state, now| {
+            let queries = state.presence_queries(now).ok()??;
+            let sessions = queries.each_session_of(&self.sessions.topic, player);
+            let mut first = sessions.take(MAX_SEARCHED_SESSIONS);
+            Some(
+                first
+                    .find(|it| !it.is_away && it.reference != than)?
+                    .reference,
+            )
         })
     }
 

@@ -11,7 +11,6 @@ use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
 use super::departures::{Ending, Location, Outcome};
-use crate::DisconnectReason;
 use crate::api::handle::{ClusterPresence, PendingWrite};
 use crate::format::dot::Owner;
 use crate::protocol::State;
@@ -20,6 +19,7 @@ use crate::replica::presences::keys::topic_key;
 use crate::replica::presences::login::{Login, SessionOptions};
 use crate::simulation::{RecordKind, record};
 use crate::types::args::Arg;
+use crate::types::disconnect_reason::Eviction;
 use crate::types::error::{Error, Result};
 
 /// A guard that keeps a session present until the guard is dropped or its node stops. Like a clone
@@ -54,7 +54,7 @@ pub trait TrackedEntry: Send + Sync {
     /// Ends the session, and waits until its entry is removed.
     fn end(&self) -> BoxFuture<'_, Result<()>>;
     /// Set when the backend has ended the session.
-    fn eviction(&self) -> &SetOnce<DisconnectReason>;
+    fn eviction(&self) -> &SetOnce<Eviction>;
 }
 
 struct ReplicaEntry {
@@ -175,7 +175,7 @@ impl Tracked {
     /// Where another backend reports that it has ended the session. In a cluster, the roster's own
     /// tasks do that.
     #[doc(hidden)] // for rosters
-    pub fn eviction(&self) -> Option<&SetOnce<DisconnectReason>> {
+    pub fn eviction(&self) -> Option<&SetOnce<Eviction>> {
         match &self.entry {
             Entry::Replica(_) => None,
             Entry::Backend(entry) => Some(entry.eviction()),
@@ -322,7 +322,14 @@ impl ReplicaEntry {
                 lingering.remove_at(Instant::now() + linger, self.location.clone());
                 "linger"
             }
-            Outcome::Removed => "untrack",
+            Outcome::Removed => match ending {
+                Ending::Dropped | Ending::NodeLeft => "untrack",
+                Ending::Ended => "end",
+                Ending::Kicked => "kicked",
+                Ending::Replaced => "replaced",
+            },
+            // The kick itself has removed it.
+            Outcome::Missing if ending == Ending::Kicked => "kicked",
             Outcome::Missing => return Ok(()),
         };
         if self.is_recorded {

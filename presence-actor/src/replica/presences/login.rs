@@ -13,6 +13,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use headcount_cluster::{Origin, WallMs};
 
 use super::types::PresenceRef;
@@ -42,6 +43,15 @@ pub struct Login {
 /// A hybrid logical time: Unix time in 256ths of a millisecond, which lasts until the year 2109.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LoginTime(pub u64);
+
+/// What ends a player's sessions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KickOrder {
+    /// Later logins are spared.
+    pub time: LoginTime,
+    /// Empty if it has none.
+    pub reason: Bytes,
+}
 
 /// The options of a roster that other nodes must know.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -93,10 +103,25 @@ impl LoginTime {
     pub fn wall(self) -> WallMs {
         WallMs(self.0 >> COUNTER_BITS)
     }
+}
 
-    /// Reads the decimal form in which a kick order stores it.
-    pub fn parse(digits: &[u8]) -> Option<Self> {
-        str::from_utf8(digits).ok()?.parse().ok().map(Self)
+impl KickOrder {
+    /// Reads the stored value: the time in decimal, and then a space and the reason if it has one.
+    pub fn parse(value: &Bytes) -> Option<Self> {
+        let mut parts = value.splitn(2, |byte| *byte == b' ');
+        Some(Self {
+            time: LoginTime(str::from_utf8(parts.next()?).ok()?.parse().ok()?),
+            reason: parts.next().map_or_default(|it| value.slice_ref(it)),
+        })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let separator = if self.reason.is_empty() { "" } else { " " };
+        [
+            format!("{}{separator}", self.time.0).as_bytes(),
+            &self.reason,
+        ]
+        .concat()
     }
 }
 
@@ -132,6 +157,18 @@ mod tests {
         let reference = login.reference(Origin(7));
         assert_eq!(reference.to_string(), "00000000000000075a2b3c4d5e600963");
         assert_eq!(reference.login(), Some(login));
+    }
+
+    #[test]
+    fn a_kick_order_has_the_stored_format_with_any_reason() {
+        for (reason, value) in [("", "7"), ("a b", "7 a b"), (" ", "7  ")] {
+            let order = KickOrder {
+                time: LoginTime(7),
+                reason: reason.into(),
+            };
+            assert_eq!(order.encode(), value.as_bytes());
+            assert_eq!(KickOrder::parse(&value.into()), Some(order));
+        }
     }
 
     #[test]

@@ -95,6 +95,7 @@ pub(super) struct Backend {
     /// The connection for publishing, if it is separate from `link`.
     pub(super) publish_link: Option<Arc<RedisLink>>,
     pub(super) scripts: Scripts,
+    pub(super) append_script: PreparedScript,
     pub(super) writes: WriteQueue,
     pub(super) background_writes: BackgroundWrites,
     pub(super) call_order: CallOrder,

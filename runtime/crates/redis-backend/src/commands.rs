@@ -16,7 +16,6 @@ use headcount_cluster::{SystemClock, WallClock, WallMs};
 use headcount_presence::api::presence::Result;
 use headcount_presence::pubsub::SubscriptionKind;
 use headcount_presence::replica::checks::{expiry, positive_deadline};
-use headcount_presence::types::reserved_keys::DIRECT_PREFIX;
 use headcount_presence::{
     Ack, Arg, ArgBytes, Args, Error, Presence, Subscription, Ttl, Type, Values,
 };
@@ -30,7 +29,7 @@ use super::scripts::ScriptCall;
 use crate::connections::reply;
 use crate::ownership::owned_cache::{EntryKey, KeyExpiry, OwnerShare, RemovalTarget};
 use crate::ownership::removal_guard::RemovalGuard;
-use crate::topics::pubsub::{escape_glob, is_spurious_match};
+use crate::topics::pubsub::{escape_glob, is_internal, is_spurious_match};
 
 /// The reply of a write script: its result, the sequence number of the write (zero if no entry has
 /// an owner) and the key's expiry. For an ephemeral write, it also says whether the key was
@@ -559,8 +558,7 @@ impl Presence for RedisPresence {
             *topic = topic.slice(backend.prefix.len().min(topic.len())..);
         }
         topics.retain(|topic| {
-            !is_spurious_match(pattern.unwrap_or_default().as_bytes(), topic)
-                && !topic.starts_with(DIRECT_PREFIX)
+            !is_spurious_match(pattern.unwrap_or_default().as_bytes(), topic) && !is_internal(topic)
         });
         topics.sort();
         Ok(topics)

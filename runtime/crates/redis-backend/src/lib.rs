@@ -20,6 +20,7 @@ mod commands;
 mod connections;
 mod error;
 mod export;
+mod history;
 mod import;
 mod installation;
 mod options;

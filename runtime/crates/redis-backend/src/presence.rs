@@ -155,6 +155,7 @@ impl RedisPresence {
             link,
             publish_link,
             scripts: Scripts::new(),
+            append_script: crate::history::append_script(),
             writes: WriteQueue::start(timeouts.command),
             background_writes: BackgroundWrites::default(),
             call_order: CallOrder::default(),

@@ -174,6 +174,11 @@ impl RedisPresence {
         self.backend().clock.now()
     }
 
+    /// The limit for the length of a key.
+    pub fn max_key_bytes(&self) -> usize {
+        self.backend().limits.max_key_bytes
+    }
+
     /// A random number that no other process has.
     pub fn process_id(&self) -> u64 {
         self.backend().id

@@ -61,6 +61,13 @@ pub trait Node: Send + Sync {
         for_match: &'a str,
         points: i64,
     ) -> LocalBoxFuture<'a, Result<i64, Error>>;
+    /// Ends a player's sessions in a roster, and returns their number.
+    fn kick<'a>(
+        &'a self,
+        roster: &'a str,
+        player: &'a str,
+        reason: &'a str,
+    ) -> LocalBoxFuture<'a, Result<usize, Error>>;
     /// The state of its data file, if it has one.
     fn disk(&self) -> Option<DiskHealth>;
     /// Keeps a copy of its data file, if it has one, before this many keys are deleted.

@@ -66,7 +66,10 @@ impl Roster<()> {
         self,
         presence: &ClusterPresence,
         key: String,
+        reason: String,
     ) -> BoxFuture<'static, Result<usize>> {
-        presence.when_ready(Access::Write, async move |_| self.kick(key).await)
+        presence.when_ready(Access::Write, async move |_| {
+            self.kick_with_reason(key, reason).await
+        })
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use headcount_presence::api::json;
 use headcount_presence::api::track::Ending;
-use headcount_presence::internal::{Blob, LoginTime};
+use headcount_presence::internal::{Blob, Eviction, LoginTime};
 use headcount_presence::{DisconnectReason, PresenceRef, Result, Tracked};
 use serde::Serialize;
 use tokio::sync::SetOnce;
@@ -36,7 +36,7 @@ pub(crate) struct Connection {
     pub(crate) is_exclusive: bool,
     pub(crate) is_seat: bool,
     /// Set if one of the node's tasks has ended it.
-    pub(crate) ended: SetOnce<DisconnectReason>,
+    pub(crate) ended: SetOnce<Eviction>,
 }
 
 impl<M> Guard<M> {
@@ -66,17 +66,26 @@ impl<M> Guard<M> {
     ///
     /// | reason | cause | the client should |
     /// |---|---|---|
-    /// | `Requested` | [`kick`](super::Roster::kick) | not reconnect |
+    /// | `Requested` | [`kick`](super::Roster::kick), which may have a [reason](Self::kick_reason) | not reconnect |
     /// | `Replaced` | a later login, if the roster is [`exclusive`](super::Roster::exclusive) | not reconnect |
     /// | `SeatLost` | its [seat](super::Roster::try_track) was given away while this node was Down or cut off from Redis | choose another room, or ask again later |
     /// | `NodeStopped` | this node is leaving or has stopped | reconnect to another server |
     pub async fn ended(&self) -> DisconnectReason {
-        let Connection { tracked, ended, .. } = &*self.connection;
         tokio::select! {
             biased;
-            reason = tracked.eviction().unwrap_or(ended).wait() => *reason,
+            eviction = self.eviction().wait() => eviction.reason,
             () = self.services.leaving.cancelled() => DisconnectReason::NodeStopped,
         }
+    }
+
+    /// The text of the [kick](super::Roster::kick_with_reason) that has ended the session, if it had one.
+    pub fn kick_reason(&self) -> Option<&str> {
+        self.eviction().get()?.kick_reason.as_deref()
+    }
+
+    fn eviction(&self) -> &SetOnce<Eviction> {
+        let Connection { tracked, ended, .. } = &*self.connection;
+        tracked.eviction().unwrap_or(ended)
     }
 
     /// Ends the session at once, with its player's sessions that are away, and waits until Redis or the

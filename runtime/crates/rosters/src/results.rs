@@ -1,5 +1,6 @@
 //! What a roster returns, and its conversion from stored bytes.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -29,8 +30,9 @@ pub struct Session<M> {
     pub away: bool,
 }
 
-/// Players by key, each with at least one session, the connected ones first. If another interface has tracked a key that is
-/// not valid UTF-8, its invalid bytes become U+FFFD.
+/// Players by key, each with at least one session: the connected ones, and then those that are away, each
+/// with the latest login first. Sessions that another interface has tracked have no login time, and follow
+/// the others. If it has tracked a key that is not valid UTF-8, its invalid bytes become U+FFFD.
 pub type List<M> = BTreeMap<String, Vec<Session<M>>>;
 
 /// Some of a roster's players.
@@ -98,7 +100,9 @@ impl<M: DeserializeOwned> Decoding<M> {
             meta: self.codec.decode(&self.name, &session.meta),
             away: session.is_away,
         };
-        sessions.iter().map(decode).collect()
+        let mut decoded: Vec<_> = sessions.iter().map(decode).collect();
+        decoded.sort_by_key(|it| (it.away, Reverse(it.reference.login().map(|it| it.time))));
+        decoded
     }
 }
 

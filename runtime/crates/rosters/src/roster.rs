@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use crate::backend::Backend;
 use crate::guard::Guard;
 use crate::login::Options;
-use crate::offline::OfflineEvents;
+use crate::offline::{OfflineEvents, check_lease_key};
 use crate::results::{self, Decoding, List, Page, Session};
 use crate::services::RosterServices;
 use crate::streams::{Follower, Updates};
@@ -23,6 +23,8 @@ use crate::streams::{Follower, Updates};
 /// A shorter delay could report a player whose mark has arrived just before their session.
 const MIN_OFFLINE_DELAY: Duration = Duration::from_secs(1);
 const MAX_OFFLINE_DELAY: Duration = Duration::from_hours(24);
+
+const MAX_KICK_REASON_BYTES: usize = 123;
 
 /// The players in a topic, each with metadata of type `M`, from
 /// `AnyNode::roster`. Use `()` for no metadata. It is cheap to create and to
@@ -180,7 +182,8 @@ impl<M> Roster<M> {
             let (name, allowed) = ("after", "between a second and a day");
             return Err(Error::InvalidDuration { name, allowed });
         }
-        // The task could not tell the caller that the node has stopped, or that the name is too long.
+        // The task could not tell the caller that the name is too long, or that the node has stopped.
+        check_lease_key(self.name(), self.backend.max_key_bytes())?;
         self.backend.mark_count(self.name()).await?;
         Ok(OfflineEvents::open(&self.services, &self.decoding, after))
     }
@@ -303,11 +306,35 @@ impl<M> Roster<M> {
     /// # Errors
     /// Those of [`Guard::end`]. After [`Error::NotConfirmed`], the kick still takes effect.
     pub async fn kick(&self, key: impl AsRef<str>) -> Result<usize> {
-        let (key, roster) = (key.as_ref(), self.name());
-        if let Some(presence) = self.early() {
-            return self.untyped().kick_when_ready(presence, key.into()).await;
+        self.kick_with_reason(key, "").await
+    }
+
+    /// Like [`kick`](Self::kick), with a text for the player, which [`Guard::kick_reason`] returns. An empty
+    /// one is none.
+    ///
+    /// # Errors
+    /// Those of `kick`, and [`Error::TooLarge`] above 123 bytes, which is what a WebSocket's close frame holds.
+    pub async fn kick_with_reason(
+        &self,
+        key: impl AsRef<str>,
+        reason: impl AsRef<str>,
+    ) -> Result<usize> {
+        let (key, reason) = (key.as_ref(), reason.as_ref());
+        if reason.len() > MAX_KICK_REASON_BYTES {
+            return Err(Error::TooLarge {
+                what: "a kick's reason",
+                bytes: reason.len(),
+                limit: MAX_KICK_REASON_BYTES,
+                name: "a fixed limit",
+            });
         }
-        Box::pin(self.backend.kick(roster, key)).await
+        if let Some(presence) = self.early() {
+            return self
+                .untyped()
+                .kick_when_ready(presence, key.into(), reason.into())
+                .await;
+        }
+        Box::pin(self.backend.kick(self.name(), key, reason)).await
     }
 
     /// The number of players.
@@ -317,7 +344,7 @@ impl<M> Roster<M> {
         Ok(players)
     }
 
-    /// A player's sessions, the connected ones first. Empty if the player is not there.
+    /// A player's sessions, in the order of a [`List`]. Empty if the player is not there.
     pub async fn get(&self, key: impl AsRef<str>) -> Result<Vec<Session<M>>>
     where
         M: DeserializeOwned,

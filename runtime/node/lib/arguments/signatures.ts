@@ -80,6 +80,7 @@ export const NODE = {
       }),
     }),
     channel: writeSync({ name, options: options({ parse: callback }) }),
+    history: writeSync({ name, options: options({ parse: callback, maxLen: number, maxAge: number }) }),
     actors: readSync({ kind: name }),
     matchmaking: readSync({ kind: name }),
     leaderboard: write({ key: name, options: options({ lowestFirst: boolean, signal }) }),
@@ -219,6 +220,15 @@ export const HISTORY = {
   },
 };
 
+export const TYPED_HISTORY = {
+  subject: "history",
+  signatures: {
+    ...HISTORY.signatures,
+    publish: write({ message: anything, cancel }, { advice: "pass maxLen and maxAge to node.history" }),
+    recent: read({ count }),
+  },
+};
+
 export const CHANNEL = {
   subject: "channel",
   signatures: {
@@ -235,7 +245,10 @@ export const ROSTER = {
   signatures: {
     track: write({ key: player, meta: anything, cancel }, { advice: "for a limit, use tryTrack(key, meta, limit)" }),
     tryTrack: write({ key: player, meta: anything, limit: integer(0), cancel }),
-    kick: write({ key: player }),
+    kick: write(
+      { key: player, options: options({ reason: string, signal }) },
+      { advice: "pass a reason as { reason }" },
+    ),
     onOffline: write({
       handler,
       options: required(callbacks({ after: required(milliseconds(1000, DAY_MS)), signal, end })),

@@ -1,11 +1,8 @@
 // Channels: typed messages from any server to the subscribers on all servers.
-import { isUtf8 } from "node:buffer";
-
 import { checkCalls } from "../arguments/check.js";
 import { CHANNEL } from "../arguments/signatures.js";
 import type { CallOptions, Handle } from "../handles.js";
-import { fromJson } from "../native/json-arguments.js";
-import { type ValueOptions, encode, warnOfUndecodable } from "./json-values.js";
+import { type ValueOptions, decode, encode, warnOfUndecodable } from "./json-values.js";
 import type { Others, Presence } from "./presence.js";
 import { untilAborted } from "../native/scope.js";
 
@@ -53,7 +50,7 @@ export class Channel<Message = unknown> {
     const receive = (payload: string | Buffer): void => {
       let message: Message;
       try {
-        message = this.#decode(payload);
+        message = decode(payload, this.#parse);
       } catch (error) {
         if (options.undecodable) options.undecodable(Buffer.from(payload), error);
         else warnOfUndecodable("channel", this.name);
@@ -64,11 +61,5 @@ export class Channel<Message = unknown> {
     const callbacks: Others = { prefersText: true, signal: options.signal, end: (error) => options.end?.(error) };
     if (options.gap) callbacks.gap = options.gap.bind(options);
     return this.#presence.raw().subscribe(this.name, receive, callbacks);
-  }
-
-  #decode(payload: string | Buffer): Message {
-    if (typeof payload !== "string" && !isUtf8(payload)) throw new SyntaxError("the message is not valid UTF-8");
-    const value = payload.length === 0 ? null : fromJson(payload.toString());
-    return this.#parse ? this.#parse(value) : (value as Message);
   }
 }

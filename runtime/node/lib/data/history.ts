@@ -42,7 +42,7 @@ function toMessage<Value>(item: NativeValue): HistoryMessage<Value> {
   return { id, payload };
 }
 
-/** A topic that keeps its last messages, such as a guild's chat. */
+/** A topic that keeps its last messages as bytes, in a cluster. For JSON on either backend, use `node.history`. */
 export class History<Value extends string | Buffer = string> {
   readonly #presence: Presence<Value>;
   readonly #dispatcher: Dispatcher;
@@ -68,10 +68,11 @@ export class History<Value extends string | Buffer = string> {
    * emits a warning. That rejection does not end the process if you ignore the promise.
    */
   publish(message: Data, options?: CallOptions): Promise<string> {
-    return tolerateOutage(untilAborted(options?.signal, this.#append(message)), needsLeader);
+    return tolerateOutage(untilAborted(options?.signal, this.append(message)), needsLeader);
   }
 
-  async #append(message: Data): Promise<string> {
+  /** @internal */
+  async append(message: Data): Promise<string> {
     const { maxLen, maxAge } = this.#options;
     return (await this.#presence.inOrder(this.#keys, "atomic", [message] as [Data], (handle, [message]) => {
       return this.#dispatcher.call((call) => native.historyPublish(handle, this.#topic, maxLen, maxAge, message, call));
@@ -84,6 +85,14 @@ export class History<Value extends string | Buffer = string> {
    */
   recent(count: number): HistoryMessage<Value>[] {
     return native.historyRecent(this.#presence.handle, this.#topic, count).map(toMessage<Value>);
+  }
+
+  /** @internal Like `recent`, on any backend, and after the earlier calls. */
+  async read(count: number): Promise<HistoryMessage<Value>[]> {
+    const messages = await this.#presence.inOrder(this.#keys, "local", [], (handle) =>
+      this.#dispatcher.call((call) => native.historyRead(handle, this.#topic, count, call)),
+    );
+    return (messages as NativeValue[]).map(toMessage<Value>);
   }
 
   /** Calls `listener` with each stored and future message after an id, once and in order. */

@@ -30,7 +30,10 @@ export interface RosterSession<Meta> {
   away?: true;
 }
 
-/** Players by key, each with at least one session, the connected ones first. It has no prototype, so any key is safe to look up. */
+/**
+ * Players by key, each with at least one session: the connected ones, and then those that are away, each with the latest
+ * login first. It has no prototype, so any key is safe to look up.
+ */
 export type RosterList<Meta> = Record<string, RosterSession<Meta>[]>;
 
 /** Some of a roster's players. */
@@ -207,11 +210,12 @@ export class Roster<Meta = unknown> {
 
   /**
    * Ends all sessions of a player on all servers, also those that are away, and resolves with how many this node listed.
-   * Their `ended` resolves with `"requested"`, on a paused server when it resumes. A later login is spared.
+   * Their `ended` resolves with `"requested"`, on a paused server when it resumes. A later login is spared. A `reason` of up
+   * to 123 bytes becomes their `kickReason`.
    */
-  kick(key: string, options?: CallOptions): Promise<number>;
-  async kick(key: string): Promise<number> {
-    return this.#query((call) => native.rosterKick(this.#roster, key, call));
+  async kick(key: string, options: { reason?: string | undefined } & CallOptions = {}): Promise<number> {
+    const kicking = this.#query<number>((call) => native.rosterKick(this.#roster, key, options.reason ?? "", call));
+    return untilAborted(options.signal, kicking);
   }
 
   /**
@@ -231,7 +235,7 @@ export class Roster<Meta = unknown> {
     return handleOfflineEvents(this.#dispatcher, this.#roster, handle, options);
   }
 
-  /** Resolves with a player's sessions, the connected ones first, or with none if the player is not there. */
+  /** Resolves with a player's sessions in the order of a list, or with none if the player is not there. */
   get(key: string, options?: CallOptions): Promise<RosterSession<Meta>[]>;
   async get(key: string): Promise<RosterSession<Meta>[]> {
     return this.#decodeSessions(await this.#query((call) => native.rosterGet(this.#roster, key, call)));

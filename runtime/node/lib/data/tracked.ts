@@ -23,9 +23,13 @@ export interface RosterGuard<Meta> extends Tracked<Meta> {
    * does not resolve after `end` or an abort.
    */
   readonly ended: Promise<"requested" | "replaced" | "seatLost" | "nodeStopped">;
+  /** The `reason` of the kick that has ended the session, once `ended` has resolved. */
+  readonly kickReason: string | undefined;
 }
 
 type EndReason = Awaited<RosterGuard<unknown>["ended"]>;
+
+type Eviction = [reason: EndReason, kickReason?: string];
 
 /** @internal What a roster adds to a tracked session. */
 export interface Lingering {
@@ -40,15 +44,11 @@ class Session<Meta> implements RosterGuard<Meta> {
   end: () => void;
   update: Tracked<Meta>["update"];
   readonly #drop: () => void;
-  readonly #awaitEnded: () => Promise<EndReason>;
+  readonly #awaitEnded: () => Promise<Eviction>;
+  #kickReason: string | undefined;
   #ended: Promise<EndReason> | undefined;
 
-  constructor(
-    end: () => void,
-    drop: () => void,
-    update: Tracked<Meta>["update"],
-    awaitEnded: () => Promise<EndReason>,
-  ) {
+  constructor(end: () => void, drop: () => void, update: Tracked<Meta>["update"], awaitEnded: () => Promise<Eviction>) {
     this.#drop = drop;
     this.end = end;
     this.update = update;
@@ -61,7 +61,14 @@ class Session<Meta> implements RosterGuard<Meta> {
 
   /** Only a session whose end is awaited needs a task for that. */
   get ended(): Promise<EndReason> {
-    return (this.#ended ??= this.#awaitEnded());
+    return (this.#ended ??= this.#awaitEnded().then(([reason, kickReason]) => {
+      this.#kickReason = kickReason;
+      return reason;
+    }));
+  }
+
+  get kickReason(): string | undefined {
+    return this.#kickReason;
   }
 }
 
@@ -121,17 +128,18 @@ export async function track<Meta>(
     if (native.updateTracked(handle, session, encode(meta), call) === undefined) await waitFor(call);
   };
 
-  const awaitEnded = async (): Promise<EndReason> => {
-    let reason: NativeValue;
+  const awaitEnded = async (): Promise<Eviction> => {
+    let eviction: Eviction | undefined;
     try {
       const call = nextCallId();
-      if (!isEnded) reason = native.awaitEnded(handle, session, call) ?? (await waitFor(call));
+      if (!isEnded)
+        eviction = (native.awaitEnded(handle, session, call) ?? (await waitFor(call))) as Eviction | undefined;
     } catch {
-      reason = "nodeStopped";
+      eviction = ["nodeStopped"];
     }
     // A signal that outlives the session must not keep it.
-    if (scope && !isEnded && reason !== "nodeStopped") release(false);
-    return typeof reason === "string" ? (reason as EndReason) : new Promise(() => undefined);
+    if (scope && !isEnded && eviction?.[0] !== "nodeStopped") release(false);
+    return eviction ?? new Promise(() => undefined);
   };
 
   scope?.add(abort);

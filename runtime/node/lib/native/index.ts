@@ -106,7 +106,7 @@ export interface Native {
   track(handle: number, topic: Data, key: Data, meta: Data, call: number): boolean | undefined;
   updateTracked(handle: number, session: number, meta: Data, call: number): null | undefined;
   untrack(handle: number, call: number, mayLinger: boolean): string | null;
-  awaitEnded(handle: number, session: number, call: number): string | undefined;
+  awaitEnded(handle: number, session: number, call: number): string[] | undefined;
   presences(handle: number, topic: Data, call: number): string | undefined;
   presenceCount(handle: number, topic: Data, call: number): string | undefined;
   presencesOf(handle: number, topic: Data, key: Data, call: number): string | undefined;
@@ -131,7 +131,7 @@ export interface Native {
     call: number,
   ): boolean | undefined;
   endDropped(roster: RosterName, key: string, reference: string): void;
-  rosterKick(roster: RosterName, key: string, call: number): string | undefined;
+  rosterKick(roster: RosterName, key: string, reason: string, call: number): string | undefined;
   watchOffline(roster: RosterName, afterMs: number, stream: number): void;
   answerOffline(stream: number, key: string, number: number, isHandled: boolean): void;
   rosterGet(roster: RosterName, key: string, call: number): string | undefined;
@@ -158,6 +158,7 @@ export interface Native {
   ): string | undefined;
   historyClear(handle: number, topic: Data, call: number): null | undefined;
   historyRecent(handle: number, topic: Data, count: number): NativeValue[];
+  historyRead(handle: number, topic: Data, count: number, call: number): NativeValue[] | undefined;
   historySubscribe(handle: number, topic: Data, after: string | null | undefined, stream: number): void;
 
   lock(node: number, name: string, waits: boolean, stream: number): void;

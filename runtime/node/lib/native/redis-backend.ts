@@ -4,7 +4,7 @@ import { type HeadcountError, createError } from "../errors.js";
 /** The features that need a cluster, each with what to use on Redis. */
 const ALTERNATIVES = {
   "presence.acknowledged": "plain writes, which resolve when Redis has them",
-  "presence.history": "a channel, and a list or a Redis stream for its last messages",
+  "presence.history": "`node.history`",
   "presence.topicsOf": "the player's metadata to store their room",
   "presence.watch": "a channel to announce changes",
   "node.actors": "`node.serve` and `node.ask`",

@@ -100,5 +100,5 @@ test("the manual's example of a history runs", async () => {
   );
   const printed = [];
   await example.default(a, { log: (...values) => printed.push(inspect(values)) });
-  assert.match(printed.join(), /bob: I'm in/);
+  assert.match(printed.join(), /from: 'bob'/);
 });

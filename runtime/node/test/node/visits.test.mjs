@@ -132,6 +132,17 @@ test("a kick and a later exclusive login end a session, also in a roster without
   assert.equal(await Promise.race([stillWaiting, setImmediate("pending")]), "pending");
 });
 
+test("a kick's reason reaches the session on another server", async () => {
+  for (const reason of ["two words", undefined]) {
+    const session = await a.roster("reasons").track("ann", 1);
+    await waitForReplication(a);
+    assert.equal(await b.roster("reasons").kick("ann", { reason }), 1);
+    assert.deepEqual([await session.ended, session.kickReason], ["requested", reason]);
+  }
+  await assert.rejects(b.roster("reasons").kick("ann", "cheating"), { code: "BADOPTION" });
+  await assert.rejects(b.roster("reasons").kick("ann", { reason: "x".repeat(124) }), { message: /limit of 123/ });
+});
+
 test("a friend follows an exclusive login to another node without seeing the player leave", async () => {
   const [here, there] = [a, b].map((node) => node.roster("friends", { exclusive: true, reconnectWindow: LONG_MS }));
   const first = await here.track("ann", "lobby");

@@ -282,3 +282,17 @@ fn lists_locks_and_atomic_counters_work_from_every_console() {
     let wrong = b.ask("LPOP lock");
     assert!(wrong[0].starts_with("(error) WRONGTYPE "), "{wrong:?}");
 }
+
+#[test]
+fn a_console_kicks_another_node_s_player() {
+    let [mut home, mut operator] = cluster(["a", "b"]);
+    assert_eq!(home.ask("TRACK lobby bob {}"), ["(integer) 1"]);
+    operator.eventually_shows("HLEN headcount:presence:lobby", &["(integer) 1"]);
+    let refused = operator.ask("KICK lobby bob be polite").concat();
+    assert!(refused.contains("wrong number of arguments"), "{refused}");
+    assert_eq!(
+        operator.ask("KICK lobby bob \"be polite\""),
+        ["(integer) 1"]
+    );
+    assert_eq!(home.ask("KICK lobby bob"), ["(integer) 0"]);
+}

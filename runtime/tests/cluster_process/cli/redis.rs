@@ -411,3 +411,33 @@ async fn a_nonzero_database_without_a_key_prefix_warns_that_topics_are_shared() 
     assert!(log("").contains("set `key_prefix` to separate them"));
     assert!(!log("mine:").contains("key_prefix"));
 }
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_console_tracks_and_kicks_the_players_that_rosters_list() {
+    let server = Server::start().await;
+    let mut console = start("a", &server);
+    let game = headcount::Node::builder("b").redis(url(&server).as_str());
+    let game = Box::pin(game.start()).await.unwrap();
+    let lobby = game.roster::<u32>("lobby");
+    let steps: [(&str, u8, &[u32]); 7] = [
+        ("TRACK lobby bob 1", 1, &[1]),
+        ("TRACK lobby bob 2", 0, &[2]),
+        ("UNTRACK lobby bob ID phone", 0, &[2]),
+        ("KICK lobby bob", 1, &[]),
+        ("TRACK lobby bob 3", 1, &[3]),
+        ("UNTRACK lobby bob", 1, &[]),
+        ("UNTRACK lobby bob", 0, &[]),
+    ];
+    for (command, reply, expected) in steps {
+        assert_eq!(console.ask(command), [format!("(integer) {reply}")]);
+        let sessions = lobby.get("bob").await.unwrap();
+        let metas: Vec<_> = sessions.iter().filter_map(|it| it.meta).collect();
+        assert_eq!(metas, expected, "{command}");
+    }
+
+    let ann = lobby.track("ann", &1).await.unwrap();
+    assert_eq!(console.ask("KICK lobby ann \"be polite\""), ["(integer) 1"]);
+    assert_eq!(ann.ended().await, headcount::DisconnectReason::Requested);
+    assert_eq!(ann.kick_reason(), Some("be polite"));
+}

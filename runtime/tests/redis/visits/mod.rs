@@ -108,10 +108,11 @@ async fn a_server_that_returns_takes_its_sessions_back_unless_they_were_dropped_
         until_away(&there, player, &[true]).await;
     }
     drop(dropped);
-    assert_eq!(there.kick("kicked").await, Ok(1));
+    assert_eq!(there.kick_with_reason("kicked", "cheating").await, Ok(1));
     proxy.set_down(false);
 
     assert_eq!(kicked.ended().await, DisconnectReason::Requested);
+    assert_eq!(kicked.kick_reason(), Some("cheating"));
     until_away(&there, "stays", &[false]).await;
     stays.update(&2).await.unwrap();
     until_away(&here, "dropped", &[true]).await;

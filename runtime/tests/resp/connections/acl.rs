@@ -216,7 +216,9 @@ fn the_users_of_the_manual_have_only_the_channels_that_it_describes() {
         PUBLISH chat:1 hello -> :0
         SUBSCRIBE headcount:presence:players -> -NOPERM..
         HLEN headcount:presence:players -> -NOPERM..
+        KICK players ann -> -NOPERM..
         AUTH lobby lobby-secret -> +OK
+        KICK players bob -> :0
         TRACK players ann here -> :1
         MATCH QUEUE arena 1 {"name":"duel","seats":2} {"players":["ann"]} -> "{..
         SUBSCRIBE headcount:presence:staff -> -NOPERM..

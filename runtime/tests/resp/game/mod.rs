@@ -2,6 +2,7 @@
 
 mod awards;
 mod ephemeral;
+mod kicks;
 mod matchmaking;
 mod oversized_arguments;
 mod presence_watchers;

@@ -72,6 +72,9 @@ const COMMANDS: &str = r#"
     OWNED SREM key $ARGS
     RECLAIM HSET key $ARGS
     RECLAIM TRACK $TEXT ann here
+    KICK $TEXT ann
+    KICK room $TEXT
+    KICK room ann $TEXT
     PRESENCES $TEXT
     PRESENCECOUNT $TEXT
     PRESENCECOUNTS $TEXT

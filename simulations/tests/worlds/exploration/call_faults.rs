@@ -315,3 +315,45 @@ fn in_an_outage_all_calls_of_an_any_node_fail_and_some_take_effect() {
     plan.steps = vec![(10_000, Disruption::FailedCalls { node, ms, seed })];
     exploration.replay(&plan.to_json());
 }
+
+async fn visits_and_history(server: Server) -> ServerResult {
+    let node = AnyNode::from(server.node().clone());
+    node.ready().await?;
+    let (online, name) = (node.roster::<()>("online").exclusive(), server.name());
+    let _replaced = online.track(name, &()).await?;
+    online.track(name, &()).await?.end().await?;
+    let _kicked = online.track(name, &()).await?;
+    online.kick_with_reason(name, "cheating").await?;
+
+    let chat = node.history::<u32>(name).max_len(1);
+    let first = chat.publish(&1).await?;
+    chat.publish(&2).await?;
+    chat.publish(&3).await?;
+    chat.recent(1).await?;
+    let mut lines = chat.subscribe(Some(first)).await?;
+    while lines.recv().await.is_some() {}
+    Ok(())
+}
+
+#[test]
+fn a_report_shows_histories_and_how_each_session_has_ended() {
+    let exploration = simulation().node(visits_and_history).explore();
+    let exploration = exploration.faults([]).duration(secs(10));
+    let exploration = exploration.at_end("report", |_| panic!("a report is wanted"));
+    let report = exploration.try_replay(&exploration.plan(1).to_json());
+    let page = page_of(&report.unwrap_err().to_string());
+    let text = page.replace("<button>", "").replace("</button>", "");
+    for line in [
+        "replaced online n0",
+        "end online n0",
+        "kick online n0 cheating → 1",
+        "kicked online n0",
+        "history.publish n0 3 → ",
+        "history.recent n0 → [",
+        "history.subscribe n0 ",
+        "history.gap n0",
+        "history.message n0 3 → ",
+    ] {
+        assert!(text.contains(line), "{line}");
+    }
+}

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
 use headcount_presence::internal::{
-    LoginTime, SessionOptions, parse_field, split_names, topic_key,
+    KickOrder, SessionOptions, parse_field, split_names, topic_key,
 };
 use headcount_presence::types::reserved_keys::KICKS_KEY;
 use headcount_presence::{Error, PresenceRef};
@@ -173,7 +173,7 @@ impl Conversion<'_> {
         let mut pages = pin!(reads::scan(backend, key.clone()));
         while let Some(page) = pages.try_next().await.map_err(|it| backend.error(it))? {
             let convert = |(name, time): &(Bytes, Bytes)| {
-                let time = LoginTime::parse(time)?.wall().min(backend.clock.now());
+                let time = KickOrder::parse(time)?.time.wall().min(backend.clock.now());
                 let operation = Operation::new("kick", &Subject::parse(name)?, None);
                 Some(backend.rosters.write(Change::Once(
                     operation.number(time.0.saturating_sub(1) * 1_000),

@@ -6,6 +6,7 @@
 //! | `counts`, `names` | A hash from each roster to its players and sessions, and a sorted set of those names. |
 //! | `deadlines` | The sessions that are away, scored by their deadline. |
 //! | `orders`, `quits` | The times of recent kicks and replacements, and of recent calls of `end`, by player. |
+//! | `reasons` | A hash with the reasons of those kicks. |
 //! | `processes` | A hash from each process to the origin of its lease, or to nothing during its sweep. |
 //! | `own:<process>` | A hash from each of its references to that session's roster and player. |
 //! | `state` | The epoch, when it settles, the latest version, and each process's write number. |

@@ -291,7 +291,7 @@ impl Rosters {
     }
 
     fn write_call(&self, epoch: &str) -> ScriptCall {
-        let orders = ["orders", "quits"].map(|it| self.keys.named(it));
+        let orders = ["orders", "quits", "reasons"].map(|it| self.keys.named(it));
         self.call(
             &self.write_script,
             epoch,

@@ -69,7 +69,8 @@ pub(super) enum Change {
     SetMeta(PresenceRef),
     Synchronize(PresenceRef),
     Check(PresenceRef),
-    Kick(Subject),
+    /// With its reason.
+    Kick(Subject, Bytes),
     /// With a reference, it applies only if that session is away.
     Quit(Subject, Option<PresenceRef>),
     /// It is tried once.
@@ -194,8 +195,10 @@ impl Outbox {
             Change::Update(reference) | Change::SetMeta(reference) => sessions.update(*reference),
             Change::Synchronize(reference) => sessions.synchronize(*reference, now),
             Change::Check(reference) => self.check(*reference, now),
-            Change::Kick(_) | Change::Once(_) if is_withdrawn => None,
-            Change::Kick(subject) => Some(order("kick", subject, None, None)),
+            Change::Kick(..) | Change::Once(_) if is_withdrawn => None,
+            Change::Kick(subject, reason) => {
+                Some(order("kick", subject, None, None).arg(reason.clone()))
+            }
             Change::Quit(subject, dropped) => {
                 Some(order("quit", subject, *dropped, None).number(micros(now - write.queued_at)))
             }
@@ -239,8 +242,8 @@ impl Outbox {
                     self.push(Write::new(Change::Synchronize(*reference)));
                 }
             }
-            Change::Kick(subject) => {
-                let order = order("kick", subject, None, Some(reply.time));
+            Change::Kick(subject, reason) => {
+                let order = order("kick", subject, None, Some(reply.time)).arg(reason.clone());
                 self.orders.push((now.instant + KICK_LIFETIME, order));
             }
             Change::Quit(subject, _) if reply.outcome == Outcome::Done => {
@@ -357,7 +360,7 @@ impl Write {
             | Change::Seat(_)
             | Change::Update(_)
             | Change::Check(_)
-            | Change::Kick(_)
+            | Change::Kick(..)
             | Change::Once(_) => false,
         }
     }

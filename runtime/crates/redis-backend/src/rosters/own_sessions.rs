@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_presence::api::track::Ending;
-use headcount_presence::internal::{Cause, SessionOptions};
+use headcount_presence::internal::{Cause, Eviction, SessionOptions};
 use headcount_presence::{DisconnectReason, Error, PresenceRef, Result};
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
@@ -21,6 +21,9 @@ use super::operation::{Operation, Outcome, Reply};
 
 /// Another node may end a window this much earlier, by Redis' clock.
 const DEADLINE_TOLERANCE: Duration = Duration::from_secs(1);
+
+/// The notice of a kick, which its reason follows.
+const KICKED: &[u8] = b"kicked";
 
 #[derive(Debug, Default)]
 pub(super) struct OwnSessions {
@@ -55,7 +58,7 @@ struct Session {
     is_meta_queued: bool,
     /// Whether Redis may have lost it since it was last written.
     is_lost: bool,
-    eviction: Arc<SetOnce<DisconnectReason>>,
+    eviction: Arc<SetOnce<Eviction>>,
     departure: Option<Departure>,
 }
 
@@ -102,7 +105,7 @@ impl OwnSessions {
         &mut self,
         reference: PresenceRef,
         request: SessionRequest,
-    ) -> Arc<SetOnce<DisconnectReason>> {
+    ) -> Arc<SetOnce<Eviction>> {
         let eviction = Arc::new(SetOnce::new());
         let session = Session {
             request,
@@ -381,7 +384,7 @@ impl OwnSessions {
                 return false;
             }
         };
-        self.evict(reference, reason, now)
+        self.evict(reference, reason.into(), now)
     }
 
     /// The number of the reply tells whether the session is away, and whether it has the mark.
@@ -405,17 +408,20 @@ impl OwnSessions {
     /// must be synchronized.
     pub(super) fn handle_notice(&mut self, notice: &Bytes, now: Moment) -> Option<PresenceRef> {
         let (reference, what) = split_reference(notice)?;
+        let (what, kick_reason) = what
+            .strip_prefix(KICKED)
+            .map_or((&what[..], &[][..]), |it| (KICKED, it));
         let session = self.sessions.get_mut(&reference)?;
         let Some(departure) = &mut session.departure else {
-            let is_evicted = match &what[..] {
-                b"kicked" => self.evict(reference, DisconnectReason::Requested, now),
-                b"replaced" => self.evict(reference, DisconnectReason::Replaced, now),
+            let is_evicted = match what {
+                KICKED => self.evict(reference, Eviction::kick(kick_reason), now),
+                b"replaced" => self.evict(reference, DisconnectReason::Replaced.into(), now),
                 // The others are about the time for which its server was taken for lost.
                 _ => false,
             };
             return is_evicted.then_some(reference);
         };
-        match &what[..] {
+        match what {
             b"handled" if departure.progress == Progress::Stored => {
                 departure.cause = None;
                 if !departure.is_listed && !session.is_lost {
@@ -424,7 +430,7 @@ impl OwnSessions {
                 return None;
             }
             b"handled" => {}
-            b"kicked" => {
+            KICKED => {
                 departure.cause = departure.cause.map(|_| Cause::Ended);
                 self.end_window(reference);
             }
@@ -434,11 +440,12 @@ impl OwnSessions {
     }
 
     /// Whoever has ended the session has written its mark, unless Redis has lost that since.
-    fn evict(&mut self, reference: PresenceRef, reason: DisconnectReason, since: Moment) -> bool {
+    fn evict(&mut self, reference: PresenceRef, eviction: Eviction, since: Moment) -> bool {
         let Ok(session) = self.connected(reference) else {
             return false;
         };
-        _ = session.eviction.set(reason);
+        let reason = eviction.reason;
+        _ = session.eviction.set(eviction);
         session.departure = Some(Departure {
             since,
             away_until: None,
@@ -489,6 +496,10 @@ pub(super) fn flags(reference: PresenceRef, is_exclusive: bool) -> String {
         (options.is_marked, 'M'),
     ];
     all.iter().filter(|it| it.0).map(|it| it.1).collect()
+}
+
+pub(super) fn is_kick_notice(notice: &Bytes) -> bool {
+    split_reference(notice).is_some_and(|(_, what)| what.starts_with(KICKED))
 }
 
 pub(super) fn micros(time: Duration) -> u64 {

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use headcount_presence::api::track::{Ending, TrackedEntry};
-use headcount_presence::internal::{Mark, session_field, topic_key};
-use headcount_presence::{DisconnectReason, Error, PresenceRef, Result, Tracked};
+use headcount_presence::internal::{Eviction, Mark, session_field, topic_key};
+use headcount_presence::{Error, PresenceRef, Result, Tracked};
 use tokio::sync::{SetOnce, oneshot};
 
 use super::keys::Subject;
@@ -24,7 +24,7 @@ struct RedisEntry {
     handle: RedisPresence,
     reference: PresenceRef,
     player: Bytes,
-    eviction: Arc<SetOnce<DisconnectReason>>,
+    eviction: Arc<SetOnce<Eviction>>,
 }
 
 impl RedisPresence {
@@ -74,14 +74,17 @@ impl RedisPresence {
 #[allow(clippy::missing_errors_doc)]
 impl RedisPresence {
     /// Ends all of a player's sessions, and returns their number.
-    pub async fn kick(&self, topic: &[u8], player: &[u8]) -> Result<usize> {
+    pub async fn kick(&self, topic: &[u8], player: &[u8], reason: &str) -> Result<usize> {
         let backend = self.backend();
         backend.limits.check_topic_key(&topic_key(topic))?;
         backend.limits.check_value(player)?;
         self.await_earlier_removals().await?;
         let reply = backend
             .rosters
-            .write(Change::Kick(Subject::new(topic, player)))
+            .write(Change::Kick(
+                Subject::new(topic, player),
+                reason.to_owned().into(),
+            ))
             .await?;
         Ok(reply.ok_or(Error::Closed)?.number as usize)
     }
@@ -189,7 +192,7 @@ impl TrackedEntry for RedisEntry {
         .boxed()
     }
 
-    fn eviction(&self) -> &SetOnce<DisconnectReason> {
+    fn eviction(&self) -> &SetOnce<Eviction> {
         &self.eviction
     }
 }

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 
 use super::operation::{self, BatchReply, Operation};
 use super::outbox::{Sent, Write, is_stale};
+use super::own_sessions::is_kick_notice;
 use super::{Registration, reads};
 use crate::backend::{Backend, LeaseRequest};
 use crate::connections::command_connection::{LinkConnection, ReconnectBackoff};
@@ -223,6 +224,12 @@ impl Writer {
         }
         self.check_announcements(&reply);
         let mut outbox = rosters.outbox.lock();
+        // The reply to a restore would end a kicked session without the reason.
+        let (kicks, notices): (Vec<_>, Vec<_>) =
+            reply.notices.into_iter().partition(is_kick_notice);
+        for notice in &kicks {
+            outbox.handle_notice(notice, now);
+        }
         let mut answers = Vec::with_capacity(batch.len());
         for (sent, reply) in batch.into_iter().zip(reply.replies) {
             match reply {
@@ -242,7 +249,7 @@ impl Writer {
                 }
             }
         }
-        for notice in &reply.notices {
+        for notice in &notices {
             outbox.handle_notice(notice, now);
         }
         self.is_refusal_logged &= outbox.has_refusals();

@@ -24,7 +24,8 @@ use futures::{FutureExt as _, StreamExt as _};
 use headcount_cluster::platform::executor::{self, timeout};
 use headcount_presence::pubsub::SubscriptionKind;
 use headcount_presence::types::reserved_keys::{
-    ANNOUNCEMENTS_TOPIC, DIRECT_PREFIX, FAILOVER_TOPIC, PROBE_TOPIC_PREFIX, ROSTERS_TOPIC_PREFIX,
+    ANNOUNCEMENTS_TOPIC, DIRECT_PREFIX, FAILOVER_TOPIC, HISTORY_STREAM_PREFIX, PROBE_TOPIC_PREFIX,
+    ROSTERS_TOPIC_PREFIX,
 };
 use headcount_presence::{Error, Event, Limits, Subscribers};
 use parking_lot::Mutex;
@@ -563,7 +564,7 @@ impl PubSubTask {
         }
         let payload = Bytes::copy_from_slice(message.get_payload_bytes());
         if let Some(pattern) = &pattern {
-            if topic.starts_with(DIRECT_PREFIX) || is_spurious_match(pattern, &topic) {
+            if is_internal(&topic) || is_spurious_match(pattern, &topic) {
                 return;
             }
         } else if topic == FAILOVER_TOPIC {
@@ -647,6 +648,11 @@ async fn with_timeout<T>(
     timeout(limit, work)
         .await
         .unwrap_or_else(|_| Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()))
+}
+
+/// Whether a topic is hidden from the application's patterns and lists.
+pub(crate) fn is_internal(topic: &[u8]) -> bool {
+    topic.starts_with(DIRECT_PREFIX) || topic.starts_with(HISTORY_STREAM_PREFIX)
 }
 
 /// Whether a pattern can match a topic only because of the prefix. Without a prefix, an empty topic

@@ -67,6 +67,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     sorted_sets::sorted_set_operations::COMMANDS,
     game::ephemeral::COMMANDS,
     game::presence_queries::COMMANDS,
+    game::kicks::COMMANDS,
     game::matchmaking::COMMANDS,
     game::awards::COMMANDS,
     pubsub::COMMANDS,

@@ -114,6 +114,15 @@ impl Node for TestHost {
         Box::pin(async { Err(Error::Closed) })
     }
 
+    fn kick<'a>(
+        &'a self,
+        _: &'a str,
+        _: &'a str,
+        _: &'a str,
+    ) -> LocalBoxFuture<'a, Result<usize, Error>> {
+        Box::pin(async { Err(Error::Closed) })
+    }
+
     fn health(&self) -> Health {
         self.0
             .presence()

@@ -77,7 +77,7 @@ backend! {
         fn update(connection: &Connection, meta: &[u8]) -> Result<()>;
         fn end(connection: &Connection) -> Result<()>;
         /// Returns the number of sessions that it has ended.
-        fn kick(roster: &str, player: &str) -> Result<usize>;
+        fn kick(roster: &str, player: &str, reason: &str) -> Result<usize>;
         fn count(roster: &str) -> Result<usize>;
         fn sessions_of(roster: &str, player: &str) -> Result<Vec<Present>>;
         /// Where this process can read all players.
@@ -93,6 +93,7 @@ backend! {
     sync {
         /// The time of the cluster or of Redis.
         fn now() -> WallMs;
+        fn max_key_bytes() -> usize;
         /// From now on, a kick, a later login or the loss of its seat reaches this session's guard.
         fn add_guard(connection: &Arc<Connection>) -> ();
         fn remove_guard(connection: &Connection) -> ();

@@ -75,9 +75,9 @@ impl RosterBackend for Arc<RedisBackend> {
         connection.tracked.end_in_place().await
     }
 
-    async fn kick(&self, roster: &str, player: &str) -> Result<usize> {
+    async fn kick(&self, roster: &str, player: &str, reason: &str) -> Result<usize> {
         self.presence
-            .kick(roster.as_bytes(), player.as_bytes())
+            .kick(roster.as_bytes(), player.as_bytes(), reason)
             .await
     }
 
@@ -114,6 +114,10 @@ impl RosterBackend for Arc<RedisBackend> {
 
     fn now(&self) -> WallMs {
         self.presence.now()
+    }
+
+    fn max_key_bytes(&self) -> usize {
+        self.presence.max_key_bytes()
     }
 
     /// A session's entry itself learns of its end.

@@ -82,13 +82,16 @@ impl RosterBackend for SimulatedBackend {
         self.may_fail("end", &connection.roster).await
     }
 
-    async fn kick(&self, roster: &str, player: &str) -> Result<usize> {
+    async fn kick(&self, roster: &str, player: &str, reason: &str) -> Result<usize> {
         let mut call = SimulatedCall::new("kick", false);
         if self.has_delays {
             call.draw_failure(false);
         }
         call.args(&[roster.as_bytes(), player.as_bytes()]);
-        call.run(self.backend.kick(roster, player)).await
+        if !reason.is_empty() {
+            call.arg(&reason);
+        }
+        call.run(self.backend.kick(roster, player, reason)).await
     }
 
     async fn count(&self, roster: &str) -> Result<usize> {
@@ -127,6 +130,10 @@ impl RosterBackend for SimulatedBackend {
 
     fn now(&self) -> WallMs {
         self.backend.now()
+    }
+
+    fn max_key_bytes(&self) -> usize {
+        self.backend.max_key_bytes()
     }
 
     fn add_guard(&self, connection: &Arc<Connection>) {

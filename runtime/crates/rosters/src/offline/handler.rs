@@ -62,6 +62,20 @@ pub(super) fn lease_key(roster: &str) -> String {
     format!("{OFFLINE_HANDLER_PREFIX}{roster}")
 }
 
+/// That key is the longest that a roster has.
+pub(crate) fn check_lease_key(roster: &str, max_key_bytes: usize) -> Result<()> {
+    let limit = max_key_bytes.saturating_sub(OFFLINE_HANDLER_PREFIX.len());
+    if roster.len() <= limit {
+        return Ok(());
+    }
+    Err(Error::TooLarge {
+        what: "topic",
+        bytes: roster.len(),
+        limit,
+        name: "max_key_bytes",
+    })
+}
+
 pub(super) struct Handler {
     pub(super) roster: Arc<str>,
     pub(super) codec: Arc<Codec>,
@@ -430,7 +444,12 @@ impl Handler {
     }
 
     fn observe(&self, roster: &MarkedRoster, ledger: &mut Ledger, key: Bytes) -> Result<()> {
-        let player = roster.read(&key)?;
+        let mut player = roster.read(&key)?;
+        if let Some(departure) = ledger.remaining.observe(roster, &key, &player) {
+            let mark = Mark::End(departure);
+            let old = player.mark.replace(mark.encode().into());
+            (self.backend).replace_mark(&self.roster, &key, old.as_ref(), Some(mark))?;
+        }
         ledger.observe(key, player, (Instant::now(), self.backend.now()));
         Ok(())
     }

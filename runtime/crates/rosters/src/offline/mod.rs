@@ -6,6 +6,7 @@
 
 mod handler;
 mod ledger;
+mod remaining_sessions;
 mod unhandled;
 
 use std::fmt;
@@ -23,8 +24,8 @@ use headcount_presence::internal::Cause;
 use headcount_presence::simulation::{RecordKind, record};
 use serde::de::DeserializeOwned;
 
-pub(super) use self::handler::DRAIN_TIMEOUT;
 use self::handler::Handler;
+pub(super) use self::handler::{DRAIN_TIMEOUT, check_lease_key};
 use self::ledger::Delivery;
 pub(super) use self::unhandled::UnhandledMarks;
 use super::results::{Decoding, text};

@@ -5,7 +5,8 @@
 //! ([`RemoteConsole`](crate::RemoteConsole)).
 //!
 //! - `request`: command parser; `redis_commands`: fall-through to the Redis port's commands
-//! - `reply`: reply formatting; `report`: `MEMBERS`, `STATS`, `HELP`; `actors`: `ACTORS`
+//! - `reply`: reply formatting; `report`: `MEMBERS`, `STATS`, `HELP`; `actors`: `ACTORS`;
+//!   `tracking`: `TRACK` and `UNTRACK`
 //! - `subscriptions`: subscriptions and message forwarding; `session`: the server side of a remote
 //!   console
 //! - `remote`: the client side of a remote console
@@ -19,6 +20,7 @@ pub mod report;
 pub mod request;
 mod session;
 pub mod subscriptions;
+pub mod tracking;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,13 +33,14 @@ use headcount_presence::{Error, Presence, Reply};
 use self::actors::ActorsCommand;
 use self::request::ConsoleRequest;
 pub(crate) use self::session::AdminSession;
+use self::tracking::TrackCommand;
 #[cfg(feature = "redis")]
 use crate::RedisPresence;
 #[cfg(feature = "redis")]
 use crate::backend::redis::RedisNode;
 #[cfg(feature = "redis")]
 use crate::membership::MemberState;
-use crate::{ClusterPresence, Node};
+use crate::{ClusterPresence, Node, Roster};
 
 /// How long `SAVE` waits.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,6 +55,15 @@ pub trait ConsoleNode: Sync {
     /// # Errors
     /// If the member list cannot be read.
     fn members(&self) -> impl Future<Output = Result<String, Error>> + Send;
+
+    /// Executes `TRACK` or `UNTRACK`. Returns whether it has added or removed a session.
+    ///
+    /// # Errors
+    /// Those of the write.
+    fn track(&self, command: TrackCommand) -> impl Future<Output = Result<bool, Error>> + Send;
+
+    /// Returns the roster in which `KICK` ends sessions.
+    fn roster(&self, name: &str) -> Roster<()>;
 
     /// Removes a node that will not return (`FORGET`).
     ///
@@ -120,6 +132,14 @@ impl ConsoleNode for Node {
         })
     }
 
+    async fn track(&self, command: TrackCommand) -> Result<bool, Error> {
+        command.execute_in_cluster(self.presence()).await
+    }
+
+    fn roster(&self, name: &str) -> Roster<()> {
+        self.roster(name)
+    }
+
     fn forget(&self, name: &str) -> Result<(), String> {
         self.forget(name).map_err(|reason| reason.to_string())
     }
@@ -163,6 +183,14 @@ impl ConsoleNode for RedisNode {
     async fn members(&self) -> Result<String, Error> {
         let members: Vec<(_, MemberState)> = self.ask_members().await?;
         Ok(report::redis_members(self.name(), &members))
+    }
+
+    async fn track(&self, command: TrackCommand) -> Result<bool, Error> {
+        command.execute_on_redis(self).await
+    }
+
+    fn roster(&self, name: &str) -> Roster<()> {
+        self.roster(name)
     }
 
     fn forget(&self, _: &str) -> Result<(), String> {
@@ -216,6 +244,20 @@ pub async fn execute<N: ConsoleNode>(
             .await
             .unwrap_or(Err(error))?,
         ConsoleRequest::WrongPrefix(message) => reply::error(&message),
+        ConsoleRequest::Track(command) => {
+            reply::render(&Reply::Integer(node.track(command).await?.into()))
+        }
+        ConsoleRequest::Kick {
+            roster,
+            player,
+            reason,
+        } => {
+            let sessions = node
+                .roster(&roster)
+                .kick_with_reason(player, reason)
+                .await?;
+            reply::render(&Reply::Integer(sessions as i64))
+        }
         ConsoleRequest::Members => node.members().await?,
         ConsoleRequest::Forget(names) => forget(node, &names),
         ConsoleRequest::Merge(other) => match node.merge(other) {

@@ -33,7 +33,8 @@ Topics     SUBSCRIBE topic.., PSUBSCRIBE pattern.., UNSUBSCRIBE [topic..], PUNSU
                         [pattern..],
            PUBLISH topic message, CHANNELS [pattern]
 Presence   OWNED command..   the same command, but its entries are removed when this node leaves
-           TRACK topic key meta [ID id] (until this node leaves), UNTRACK topic key [ID id]
+           TRACK topic key meta [ID id] (until this node leaves), UNTRACK topic key [ID id],
+           KICK roster player [reason] (ends their sessions on all servers)
 Queries    PRESENCES topic, PRESENCECOUNT topic, PRESENCEOF topic key, PRESENCEPAGE topic n [AFTER \
                         key],
            PRESENCETOPICS key, PRESENCECOUNTS prefix,

@@ -8,10 +8,10 @@ use std::num::NonZeroUsize;
 
 use bytes::Bytes;
 use headcount_cluster::ClusterId;
-use headcount_presence::internal::client_presence_location;
 
 use super::actors::ActorsCommand;
 use super::subscriptions::SubscriptionType;
+use super::tracking::TrackCommand;
 use crate::{Command, Error};
 
 /// A parsed console command.
@@ -34,6 +34,13 @@ pub enum ConsoleRequest {
     Subscribe(SubscriptionType, Vec<Bytes>),
     /// With no names, unsubscribes from everything of this kind.
     Unsubscribe(SubscriptionType, Vec<Bytes>),
+    Track(TrackCommand),
+    /// Ends a player's sessions in a roster.
+    Kick {
+        roster: String,
+        player: String,
+        reason: String,
+    },
     Members,
     /// Removes nodes that will not return.
     Forget(Vec<String>),
@@ -61,6 +68,8 @@ impl ConsoleRequest {
             | Self::RunOwned(_)
             | Self::RunAtomic(_)
             | Self::Subscribe(..)
+            | Self::Track(_)
+            | Self::Kick { .. }
             | Self::Actors(_)
             | Self::Digest
             | Self::Save(_) => true,
@@ -112,6 +121,8 @@ impl ConsoleRequest {
             | Self::Proceed
             | Self::Merge(_)
             | Self::Save(_)
+            | Self::Track(_)
+            | Self::Kick { .. }
             | Self::Actors(_)
             | Self::Quit => false,
         }
@@ -136,8 +147,11 @@ impl ConsoleRequest {
             ("psubscribe", 1..) => Self::Subscribe(SubscriptionType::Pattern, args.to_vec()),
             ("unsubscribe", _) => Self::Unsubscribe(SubscriptionType::Topic, args.to_vec()),
             ("punsubscribe", _) => Self::Unsubscribe(SubscriptionType::Pattern, args.to_vec()),
-            ("track", 3..) => parse_track(&args[..2], Some(&args[2]), &args[3..])?,
-            ("untrack", 2..) => parse_track(&args[..2], None, &args[2..])?,
+            ("track", 3..) => {
+                Self::Track(TrackCommand::parse(&args[..2], Some(&args[2]), &args[3..])?)
+            }
+            ("untrack", 2..) => Self::Track(TrackCommand::parse(&args[..2], None, &args[2..])?),
+            ("kick", 2 | 3) => parse_kick(args)?,
             ("members", 0) => Self::Members,
             ("forget", 1..) => {
                 let name = |arg: &Bytes| String::from_utf8_lossy(arg).into_owned();
@@ -162,7 +176,7 @@ impl ConsoleRequest {
             (
                 "owned" | "atomic" | "subscribe" | "psubscribe" | "members" | "forget" | "stats"
                 | "digest" | "proceed" | "merge" | "save" | "ping" | "quit" | "exit" | "track"
-                | "untrack",
+                | "untrack" | "kick",
                 _,
             ) => {
                 return Err(Error::WrongArity { command: name });
@@ -203,25 +217,16 @@ fn wrong_prefix(error: Error, prefix: &str, scope: &str) -> Result<ConsoleReques
     }
 }
 
-/// Converts `TRACK`, or without `meta` `UNTRACK`, to a command on the topic's hash. A console has no
-/// lasting connection, so the node owns the presence.
-fn parse_track(
-    topic_and_key: &[Bytes],
-    meta: Option<&Bytes>,
-    options: &[Bytes],
-) -> Result<ConsoleRequest, Error> {
-    let id = match options {
-        [] => &[][..],
-        [option, id] if option.eq_ignore_ascii_case(b"id") => id,
-        _ => return Err(Error::Syntax),
+fn parse_kick(args: &[Bytes]) -> Result<ConsoleRequest, Error> {
+    let text = |index: usize| {
+        let bytes = args.get(index).map_or_default(|it| it.to_vec());
+        String::from_utf8(bytes).map_err(|_| Error::Syntax)
     };
-    let (key, field) = client_presence_location(&topic_and_key[0], &topic_and_key[1], id);
-    match meta {
-        Some(meta) => {
-            Command::parse(&["hset".into(), key, field, meta.clone()]).map(ConsoleRequest::RunOwned)
-        }
-        None => Command::parse(&["hdel".into(), key, field]).map(ConsoleRequest::Run),
-    }
+    Ok(ConsoleRequest::Kick {
+        roster: text(0)?,
+        player: text(1)?,
+        reason: text(2)?,
+    })
 }
 
 fn parse_cluster_id(text: &[u8]) -> Result<ClusterId, Error> {

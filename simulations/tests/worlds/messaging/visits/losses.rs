@@ -476,3 +476,72 @@ fn a_node_that_restarts_alone_from_its_file_reports_nobody_within_the_grace_peri
         });
     }
 }
+
+#[test]
+fn the_event_is_about_the_lost_session_if_another_has_ended_just_before() {
+    let cases = [100, 400, 900]
+        .into_iter()
+        .flat_map(|ms| [(ms, WINDOW), (ms, Duration::ZERO)]);
+    for (seed, (ms, window)) in (0..).zip(cases) {
+        let handler = async |server: Server| match server.name() {
+            "n0" => handle_events(server, secs(1)).await,
+            _ => std::future::pending().await,
+        };
+        cluster(seed).node(handler).run(move |world| {
+            world.start_all();
+            let mut track = |node, tab: u32| {
+                on(world, node, async move |it| {
+                    table(&it)
+                        .reconnect_window(window)
+                        .track("ann", &tab)
+                        .await
+                        .unwrap()
+                })
+            };
+            let shop_node = NODES[1 + seed as usize / 2 % 2];
+            let (_game, shop) = (track("n1", 1), track(shop_node, 2));
+            world.run_for(secs(3));
+            on(world, shop_node, async |_| shop.end().await).unwrap();
+            world.run_for(Duration::from_millis(ms));
+            world.crash("n1");
+            world.run_for(window + secs(10));
+            let meta = (!window.is_zero()).then_some(1);
+            let expected = ("n0".into(), "ann".into(), Cause::ServerGone, meta);
+            assert_eq!(
+                events(),
+                [expected],
+                "after {ms} ms, with a window of {window:?}"
+            );
+        });
+    }
+}
+
+#[test]
+fn kicks_and_later_logins_reach_the_players_of_a_node_whose_clock_was_far_ahead() {
+    cluster(1).run(|world| {
+        let log_in = |world: &mut World, node, player: &'static str| {
+            on(world, node, async move |it| {
+                table(&it).exclusive().track(player, &7).await.unwrap()
+            })
+        };
+        world.set_clock("n0", 2 * 3_600_000);
+        world.start("n0");
+        let while_ahead = ["ann", "bob"].map(|it| log_in(world, "n0", it));
+        world.set_clock("n0", 0);
+        world.start_all();
+        world.run_for(secs(30));
+        let afterwards = ["cat", "dan"].map(|it| log_in(world, "n0", it));
+        world.run_for(secs(1));
+
+        for player in ["ann", "cat"] {
+            on(world, "n1", async move |it| table(&it).kick(player).await).unwrap();
+        }
+        let later = ["bob", "dan"].map(|it| log_in(world, "n1", it));
+        world.run_for(secs(10));
+        let reason = |it: &Guard<u32>| futures::FutureExt::now_or_never(it.ended());
+        let expected = [DisconnectReason::Requested, DisconnectReason::Replaced].map(Some);
+        assert_eq!(while_ahead.each_ref().map(reason), expected);
+        assert_eq!(afterwards.each_ref().map(reason), expected);
+        assert_eq!(later.each_ref().map(reason), [None, None]);
+    });
+}

@@ -1,5 +1,5 @@
 -- The steps of `write.lua` on one player's record and offline mark. All times are microseconds of Redis' clock.
-local PROCESSES, DEADLINES, INDEX, ORDERS, QUITS = KEYS[4], KEYS[5], KEYS[6], KEYS[7], KEYS[8]
+local PROCESSES, DEADLINES, INDEX, ORDERS, QUITS, REASONS = KEYS[4], KEYS[5], KEYS[6], KEYS[7], KEYS[8], KEYS[9]
 local find = string.find
 local MARK_FIELD_PREFIX = '00000000000000000000000000000000'
 local CHANNEL_NAME_BYTES, MAX_NOTIFIED_BYTES = 256, 2 * 1024 * 1024
@@ -151,11 +151,20 @@ end
 local function order_of(key, kind) return tonumber(call('ZSCORE', key, kind .. subject)) or 0 end
 
 -- Each new order removes up to two that have expired, and the key expires with its last.
-local function store_order(key, kind, time)
+local function store_order(key, kind, time, reason)
   local seconds = key == QUITS and 600 or 3600
   if time <= order_of(key, kind) then return end
   local expired = call('ZRANGEBYSCORE', key, '-inf', format('%d', now - seconds * 1000000), 'LIMIT', 0, 2)
-  if expired[1] then call('ZREM', key, unpack(expired)) end
+  if expired[1] then
+    call('ZREM', key, unpack(expired))
+    if key == ORDERS then call('HDEL', REASONS, unpack(expired)) end
+  end
+  if reason == '' then
+    call('HDEL', REASONS, kind .. subject)
+  elseif reason then
+    call('HSET', REASONS, kind .. subject, reason)
+    call('EXPIRE', REASONS, seconds)
+  end
   call('ZADD', key, format('%d', time), kind .. subject)
   call('EXPIRE', key, seconds)
 end

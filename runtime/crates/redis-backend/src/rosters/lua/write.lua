@@ -107,6 +107,7 @@ function actions.restore(reference, flags, meta, limit, time)
   local outcome
   if order_of(ORDERS, 'k') >= time then
     outcome = KICKED
+    notify(reference, 'kicked' .. (call('HGET', REASONS, 'k' .. subject) or ''))
   elseif has(flags, 'X') and (has_login_after(time, '') or order_of(ORDERS, 'x') > time) then
     outcome = REPLACED
   elseif is_full(limit) then
@@ -199,14 +200,15 @@ function actions.quit(reference, time, elapsed)
 end
 
 -- Returns the number of sessions.
-function actions.kick(_, time)
+function actions.kick(_, time, reason)
+  reason = reason or ''
   is_repair = is_repair or time ~= ''
   local function is_kicked(it) return it.time <= (tonumber(time) or ALL) end
   for _, it in ipairs(sessions) do
     if is_kicked(it) then mark_as_ended(it, tonumber(time) or stamp) end
   end
-  store_order(ORDERS, 'k', tonumber(time) or stamp)
-  return DONE, evict('kicked', is_kicked)
+  store_order(ORDERS, 'k', tonumber(time) or stamp, reason)
+  return DONE, evict('kicked' .. reason, is_kicked)
 end
 
 function actions.sweep(reference, window)

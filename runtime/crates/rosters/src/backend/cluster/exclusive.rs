@@ -16,6 +16,7 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::ClusterBackend;
+use crate::login_clock::plausible;
 
 /// How often a roster's task checks whether it is still needed. A new one would scan the roster.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -77,10 +78,15 @@ impl ClusterBackend {
         // One that is away counts too, because this server may have been paused while it was connected.
         let sessions = local.sessions_of(player).into_iter();
         let listed = sessions.filter_map(|it| Some((it.reference.login()?.time, it.reference)));
-        let latest = listed.chain(own.iter().map(|it| it.order())).max();
+        let now = self.presence.shared().now();
+        let rank = |(time, reference)| (plausible(time, now), reference);
+        let latest = listed
+            .chain(own.iter().map(|it| it.order()))
+            .map(rank)
+            .max();
         for connection in own
             .iter()
-            .filter(|it| it.is_exclusive && Some(it.order()) < latest)
+            .filter(|it| it.is_exclusive && Some(rank(it.order())) < latest)
         {
             self.guards.evict(connection, DisconnectReason::Replaced);
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use headcount_presence::api::track::Ending;
-use headcount_presence::internal::LoginTime;
+use headcount_presence::internal::{Eviction, LoginTime};
 use headcount_presence::{DisconnectReason, PresenceRef};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
@@ -64,14 +64,15 @@ impl Guards {
     }
 
     /// Ends a session for a kick, a later login or a lost seat, and then notifies its guard.
-    pub(super) fn evict(&self, connection: &Connection, reason: DisconnectReason) {
-        connection.tracked.finish(match reason {
+    pub(super) fn evict(&self, connection: &Connection, eviction: impl Into<Eviction>) {
+        let eviction = eviction.into();
+        connection.tracked.finish(match eviction.reason {
             DisconnectReason::Replaced => Ending::Replaced,
             _ => Ending::Kicked,
         });
         self.remove(connection);
         // The first reason stands.
-        _ = connection.ended.set(reason);
+        _ = connection.ended.set(eviction);
     }
 }
 

@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::platform::executor::timeout_at;
+use headcount_presence::Result;
 use headcount_presence::api::track::FieldWatch;
-use headcount_presence::internal::{LoginTime, split_names};
+use headcount_presence::internal::{Eviction, KickOrder, split_names};
 use headcount_presence::types::reserved_keys::KICKS_KEY;
-use headcount_presence::{DisconnectReason, Result};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::ClusterBackend;
+use crate::login_clock::plausible;
 
 /// How long an order is kept. A server that is cut off for longer misses it.
 const ORDER_LIFETIME_MS: u64 = 3_600_000;
@@ -30,13 +31,17 @@ impl ClusterBackend {
     }
 
     /// Ends this node's sessions that an order covers.
-    pub(super) fn execute_order(&self, roster: &[u8], player: &[u8], order: LoginTime) {
+    pub(super) fn execute_order(&self, roster: &[u8], player: &[u8], order: &KickOrder) {
+        let now = self.presence.shared().now();
         for connection in self.guards.of_player(roster, player) {
-            if connection.time <= order {
-                (self.guards).evict(&connection, DisconnectReason::Requested);
+            if plausible(connection.time, now) <= Some(order.time) {
+                (self.guards).evict(&connection, Eviction::kick(&order.reason));
             }
         }
-        drop(self.presence.end_kicked_sessions(roster, player, order));
+        drop(
+            self.presence
+                .end_kicked_sessions(roster, player, order.time),
+        );
     }
 
     /// Returns when the node has stopped.
@@ -72,9 +77,9 @@ impl ClusterBackend {
     }
 
     fn handle_order(&self, field: &[u8], value: &Bytes) -> Result<()> {
-        if let Some(((roster, player), order)) = split_names(field).zip(LoginTime::parse(value)) {
-            self.execute_order(roster, player, order);
-            if self.presence.shared().now().since_ms(order.wall()) < ORDER_LIFETIME_MS {
+        if let Some(((roster, player), order)) = split_names(field).zip(KickOrder::parse(value)) {
+            self.execute_order(roster, player, &order);
+            if self.presence.shared().now().since_ms(order.time.wall()) < ORDER_LIFETIME_MS {
                 return Ok(());
             }
         }

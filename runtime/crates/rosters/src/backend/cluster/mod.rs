@@ -11,10 +11,10 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
-use headcount_presence::internal::{Blob, Login, LoginTime, Mark, SessionOptions, marks_key};
-use headcount_presence::{
-    ClusterPresence, DisconnectReason, Error, Present, Result, Tracked, Tracking as _,
+use headcount_presence::internal::{
+    Blob, Eviction, KickOrder, Login, LoginTime, Mark, SessionOptions, marks_key,
 };
+use headcount_presence::{ClusterPresence, Error, Present, Result, Tracked, Tracking as _};
 
 use self::exclusive::ExclusiveRosters;
 use self::guards::Guards;
@@ -101,7 +101,7 @@ impl ClusterBackend {
         let order = self
             .presence
             .kick_order(roster.as_bytes(), player.as_bytes());
-        let floor = logins.map(|it| it.time).max().max(order);
+        let floor = logins.map(|it| it.time).max().max(order.map(|it| it.time));
         self.clock.next_time(self.presence.shared().now(), floor)
     }
 
@@ -157,14 +157,19 @@ impl RosterBackend for Arc<ClusterBackend> {
         connection.tracked.end_in_place().await
     }
 
-    async fn kick(&self, roster: &str, player: &str) -> Result<usize> {
+    async fn kick(&self, roster: &str, player: &str, reason: &str) -> Result<usize> {
         let sessions = self.presence.presences_of(roster, player).await?;
-        let order = self.time_after(roster, player, &sessions);
+        let order = KickOrder {
+            time: self.time_after(roster, player, &sessions),
+            reason: Bytes::copy_from_slice(reason.as_bytes()),
+        };
         // Some node must remove the order when it has expired.
         self.follow_kicks();
         let (roster, player) = (roster.as_bytes(), player.as_bytes());
-        self.presence.kick(roster, player, order, &sessions).await?;
-        self.execute_order(roster, player, order);
+        self.presence
+            .kick(roster, player, &order, &sessions)
+            .await?;
+        self.execute_order(roster, player, &order);
         Ok(sessions.len())
     }
 
@@ -203,6 +208,10 @@ impl RosterBackend for Arc<ClusterBackend> {
         self.presence.shared().now()
     }
 
+    fn max_key_bytes(&self) -> usize {
+        (self.presence.shared()).read(|state, _| state.limits().max_key_bytes)
+    }
+
     fn add_guard(&self, connection: &Arc<Connection>) {
         self.guards.insert(Arc::clone(connection));
         self.follow_kicks();
@@ -210,8 +219,8 @@ impl RosterBackend for Arc<ClusterBackend> {
         let order = self
             .presence
             .kick_order(connection.roster.as_bytes(), &connection.player);
-        if order >= Some(connection.time) {
-            self.guards.evict(connection, DisconnectReason::Requested);
+        if let Some(order) = order.filter(|it| it.time >= connection.time) {
+            self.guards.evict(connection, Eviction::kick(&order.reason));
         }
         if connection.is_seat {
             self.check_seat(connection);

@@ -14,6 +14,8 @@ use headcount_presence::api::track::MarkedPlayer;
 use headcount_presence::internal::{Departure, Mark};
 use tokio::time::Instant;
 
+use super::remaining_sessions::RemainingSessions;
+
 /// How many events can be neither acknowledged nor dropped.
 const MAX_OUTSTANDING: usize = 256;
 
@@ -40,6 +42,7 @@ pub(super) struct Ledger {
     outstanding: BTreeMap<Bytes, Outstanding>,
     /// Since when there are events, and none has been acknowledged.
     unanswered_since: Option<Instant>,
+    pub(super) remaining: RemainingSessions,
 }
 
 struct Player {
@@ -102,6 +105,7 @@ impl Ledger {
             repairs: BTreeSet::new(),
             outstanding: BTreeMap::new(),
             unanswered_since: None,
+            remaining: RemainingSessions::default(),
         }
     }
 

@@ -1,0 +1,3 @@
+import { runOnRedis } from "../harness/redis-backend.mjs";
+
+await runOnRedis("histories.test.mjs");
