@@ -50,7 +50,7 @@ async fn a_loss_of_data_is_a_gap_and_repeats_no_message() {
     let node = start("a", server.options()).await;
     let chat = node.history("chat");
     let mut messages = chat.subscribe(None).await.unwrap();
-    chat.publish(&1).await.unwrap();
+    let saved = chat.publish(&1).await.unwrap();
     server.other(&["SAVE"]).await;
     let lost = chat.publish(&2).await.unwrap();
     assert_eq!(
@@ -63,11 +63,17 @@ async fn a_loss_of_data_is_a_gap_and_repeats_no_message() {
     assert_eq!(next(&mut messages).await, None);
     chat.publish(&3).await.unwrap();
     assert_eq!(next(&mut messages).await, Some(3));
-    let mut resumed = chat.subscribe(Some(lost)).await.unwrap();
-    assert_eq!(
-        [next(&mut resumed).await, next(&mut resumed).await],
-        [None, Some(3)]
-    );
+    chat.publish(&4).await.unwrap();
+    for after in [lost, saved] {
+        let mut resumed = chat.subscribe(Some(after)).await.unwrap();
+        for expected in [None, Some(3), Some(4)] {
+            assert_eq!(next(&mut resumed).await, expected);
+        }
+    }
+    let mut from_the_start = chat.subscribe(None).await.unwrap();
+    for expected in [Some(1), None, Some(3), Some(4)] {
+        assert_eq!(next(&mut from_the_start).await, expected);
+    }
 }
 
 #[macro_harness::needs_redis]

@@ -80,7 +80,10 @@ export const NODE = {
       }),
     }),
     channel: writeSync({ name, options: options({ parse: callback }) }),
-    history: writeSync({ name, options: options({ parse: callback, maxLen: number, maxAge: number }) }),
+    history: writeSync({
+      name,
+      options: options({ parse: callback, maxLen: integer(1, 100_000), maxAge: milliseconds(1000, 3653 * DAY_MS) }),
+    }),
     actors: readSync({ kind: name }),
     matchmaking: readSync({ kind: name }),
     leaderboard: write({ key: name, options: options({ lowestFirst: boolean, signal }) }),

@@ -10,6 +10,7 @@ import { History, type HistoryMessage, type HistoryOptions, type HistorySubscrib
 import { type ValueOptions, decode, encode, warnOfUndecodable } from "./json-values.js";
 import type { Presence } from "./presence.js";
 
+/** `maxAge` must be at least 1,000, so that a number of seconds is refused. */
 export interface TypedHistoryOptions<Value> extends HistoryOptions, ValueOptions<Value> {}
 
 /** It can be sent to a browser as it is. */

@@ -55,6 +55,7 @@ test("a value that parse rejects is null, and one that JSON would lose is refuse
   );
   await warned;
   await assert.rejects(a.history("parse").publish(NaN), { code: "BADOPTION" });
-  await assert.rejects(a.history("parse", { maxLen: 0 }).publish(1), { message: /max_len/ });
+  for (const options of [{ maxLen: 0 }, { maxLen: 1.5 }, { maxAge: 60 }])
+    assert.throws(() => a.history("parse", options), { code: "BADOPTION" });
   await assert.rejects(a.history("parse").subscribe(assert.fail, { after: "7" }), { message: /message id/ });
 });

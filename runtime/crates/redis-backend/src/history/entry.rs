@@ -1,8 +1,9 @@
 //! The entries of a history's stream, and their notifications (version 1).
 //!
-//! An entry has the fields `previous`, `expires` and `message`, in this order: the id of the message before it,
-//! a time in milliseconds or nothing, and the payload. A history that was cleared has one *marker*, with only
-//! the first. A notification is the entry's id and these three values, separated by spaces.
+//! An entry has the fields `epoch`, `previous`, `expires` and `message`, in this order: the epoch of the ownership
+//! records, the id of the message before it, a time in milliseconds or nothing, and the payload. A history that
+//! was cleared has one *marker*, with only the first two. A notification is the entry's id and the last three
+//! values, separated by spaces.
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
@@ -26,7 +27,10 @@ impl Entry {
     pub(super) fn parse_range(range: Value) -> Result<Vec<Self>, RedisFault> {
         let parse = |entry| {
             let [id, fields] = reply::tuple(entry)?;
-            let values = reply::pairs(fields)?.into_iter().map(|(_, value)| value);
+            let values = reply::pairs(fields)?
+                .into_iter()
+                .skip(1)
+                .map(|(_, value)| value);
             Self::from_values(reply::bulk(id)?.into_iter().chain(values))
                 .ok_or_else(|| RedisFault::UnexpectedReply("in the stream of a history".into()))
         };

@@ -53,7 +53,8 @@ impl RedisPresence {
             retention.check()?;
             backend.limits.check_value(message)?;
         }
-        let call = backend.append_script.call([&backend.prefixed(&key)[..]]);
+        let epoch_key = [&backend.meta_prefix[..], b"run"].concat();
+        let call = (backend.append_script).call([&backend.prefixed(&key)[..], &epoch_key]);
         let call = call
             .arg(retention.max_len.to_string())
             .arg(
