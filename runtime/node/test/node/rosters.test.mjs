@@ -26,12 +26,12 @@ test("another node lists, counts and pages the sessions, whose references outlas
   const alice = await here.track("alice", { level: 7 });
   await here.track("alice", { level: 1 });
   await here.track("__proto__", null);
-  const [{ reference }] = await here.get("alice");
+  const [, { reference }] = await here.get("alice");
   await Promise.all([alice.update({ level: 8 }), alice.update({ level: 9 })]);
 
-  const expected = { ["__proto__"]: [null], alice: [{ level: 9 }, { level: 1 }] };
+  const expected = { ["__proto__"]: [null], alice: [{ level: 1 }, { level: 9 }] };
   await until(async () => metasOf(await there.list()), expected);
-  assert.deepEqual((await there.get("alice"))[0], { reference, meta: { level: 9 } });
+  assert.deepEqual((await there.get("alice"))[1], { reference, meta: { level: 9 } });
   assert.deepEqual([await there.count(), await there.get("bob"), (await there.list()).constructor], [2, [], undefined]);
   const first = await there.page({ size: 1 });
   const second = await there.page({ after: first.next });

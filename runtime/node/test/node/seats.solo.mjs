@@ -26,7 +26,7 @@ test("concurrent callers on two nodes fill the seats exactly", async (context) =
   await tab.update(2);
   assert.deepEqual(
     (await table.list())[key].map(({ meta }) => meta),
-    [0, 2],
+    [2, 0],
   );
   await tab.end();
   assert.equal(await table.tryTrack("late", 0, 6), null);

@@ -86,7 +86,7 @@ pub(super) const CONSTANT: &str = "
 
     OWNED SADD set mine; OWNED HSET hash mine 1; OWNED SREM set mine; OWNED HDEL hash mine
     OWNED ZADD zset 1 mine; RECLAIM SADD set mine; RESET
-    TRACK room me meta; UNTRACK room me
+    TRACK room me meta; UNTRACK room me; KICK room me
     PRESENCECOUNT room; PRESENCEOF room m5; PRESENCEPAGE room 3 AFTER m5
     PRESENCETOPICS m5; PRESENCECOUNTS ro
     PUBLISH room hello; SPUBLISH room hello
