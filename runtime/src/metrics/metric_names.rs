@@ -101,7 +101,7 @@ pub(crate) fn entries(NodeStats { presence, cluster }: &NodeStats) -> Vec<StatEn
             "Snapshots that this node stores as a backup node for other hosts.",
         actor_copy_bytes = presence.actor_copy_bytes => headcount_actor_copy_bytes "Size of those snapshots.",
         resp_connections = presence.resp_connections => headcount_resp_connections "Connected Redis clients.",
-        resp_commands = presence.resp_commands => headcount_resp_commands_total "Commands received from Redis clients.",
+        resp_commands = presence.resp_commands => headcount_resp_commands_total "Commands received from Redis clients. The primary also counts those that other nodes forward to it.",
         resp_dropped = presence.resp_dropped => headcount_resp_dropped_total
             "Redis clients that were refused, or disconnected for protocol errors or for not reading.",
         resp_wrong_logins = presence.resp_wrong_logins => headcount_resp_wrong_logins_total
