@@ -153,6 +153,16 @@ impl Limits {
     }
 }
 
+/// Checks a topic whose key begins with a prefix, and reports an excess as that of the topic.
+///
+/// # Errors
+/// [`Error::TooLarge`].
+#[doc(hidden)] // for rosters
+pub fn check_prefixed_topic(bytes: usize, prefix_bytes: usize, max_key_bytes: usize) -> Result<()> {
+    let limit = max_key_bytes.saturating_sub(prefix_bytes);
+    check_size("topic", bytes, limit, "max_key_bytes")
+}
+
 #[inline]
 pub(crate) fn check_count(
     what: &'static str,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::replica::checks::check_prefixed_topic;
 use crate::types::error::{Error, Result};
 use crate::types::limits::{MAX_HISTORY_AGE, MAX_HISTORY_LEN};
 use crate::types::reserved_keys::HISTORY_PREFIX;
@@ -42,15 +43,8 @@ impl Retention {
 /// # Errors
 /// [`Error::EmptyName`], and [`Error::TooLarge`] if its key would exceed the limit.
 pub fn check_history_topic(topic: &[u8], max_key_bytes: usize) -> Result<()> {
-    let limit = max_key_bytes.saturating_sub(HISTORY_PREFIX.len());
-    match topic.len() {
-        0 => Err(Error::EmptyName { what: "topic" }),
-        bytes if bytes > limit => Err(Error::TooLarge {
-            what: "topic",
-            bytes,
-            limit,
-            name: "max_key_bytes",
-        }),
-        _ => Ok(()),
+    if topic.is_empty() {
+        return Err(Error::EmptyName { what: "topic" });
     }
+    check_prefixed_topic(topic.len(), HISTORY_PREFIX.len(), max_key_bytes)
 }

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::types::PresenceRef;
-use crate::types::error::{Error, Result};
+use crate::replica::checks::check_prefixed_topic;
+use crate::types::error::Result;
 use crate::types::limits::Limits;
 pub use crate::types::reserved_keys::COUNTS_CHANNEL_PREFIX;
 pub(crate) use crate::types::reserved_keys::{MARKS_PREFIX, PRESENCE_PREFIX as KEY_PREFIX};
@@ -69,19 +70,10 @@ impl Limits {
     /// Checks the length of a topic's key, and reports an excess as that of the topic.
     ///
     /// # Errors
-    /// [`Error::TooLarge`].
+    /// [`Error::TooLarge`](crate::Error::TooLarge).
     pub fn check_topic_key(&self, topic_key: &[u8]) -> Result<()> {
         let bytes = topic_key.len().saturating_sub(KEY_PREFIX.len());
-        let limit = self.max_key_bytes.saturating_sub(KEY_PREFIX.len());
-        if bytes > limit {
-            return Err(Error::TooLarge {
-                what: "topic",
-                bytes,
-                limit,
-                name: "max_key_bytes",
-            });
-        }
-        Ok(())
+        check_prefixed_topic(bytes, KEY_PREFIX.len(), self.max_key_bytes)
     }
 }
 

@@ -19,6 +19,7 @@ use headcount_cluster::platform::executor::{sleep, timeout_at};
 use headcount_presence::api::json::Codec;
 use headcount_presence::api::track::MarkedRoster;
 use headcount_presence::internal::{Cause, Mark, parse_field};
+use headcount_presence::replica::checks::check_prefixed_topic;
 use headcount_presence::types::reserved_keys::OFFLINE_HANDLER_PREFIX;
 use headcount_presence::{ClusterPresence, Error, Result};
 use parking_lot::Mutex;
@@ -64,16 +65,7 @@ pub(super) fn lease_key(roster: &str) -> String {
 
 /// That key is the longest that a roster has.
 pub(crate) fn check_lease_key(roster: &str, max_key_bytes: usize) -> Result<()> {
-    let limit = max_key_bytes.saturating_sub(OFFLINE_HANDLER_PREFIX.len());
-    if roster.len() <= limit {
-        return Ok(());
-    }
-    Err(Error::TooLarge {
-        what: "topic",
-        bytes: roster.len(),
-        limit,
-        name: "max_key_bytes",
-    })
+    check_prefixed_topic(roster.len(), OFFLINE_HANDLER_PREFIX.len(), max_key_bytes)
 }
 
 pub(super) struct Handler {
