@@ -8,6 +8,7 @@ use std::time::Duration;
 use headcount::{AnyNode, Node, Presence as _};
 use runtime_harness::nodes::{config, join};
 
+use crate::visits::marks;
 use crate::wait::until;
 
 const THREADS: usize = 8;
@@ -80,13 +81,10 @@ async fn check_rosters(stays: &AnyNode, round: &str) {
         );
     }
     for name in ["marked", "window"] {
-        let marks = stays
-            .presence()
-            .hgetall(format!("headcount:offline:1:{round} {name}"))
-            .await;
+        let marks = marks(stays, &format!("{round} {name}")).await;
         let has_ended = |mark: &[u8]| mark.starts_with(b"end:1 ") && mark.ends_with(b" null");
         assert_eq!(
-            marks.unwrap().iter().filter(|it| has_ended(&it.1)).count(),
+            marks.iter().filter(|it| has_ended(it)).count(),
             PLAYERS,
             "{name}"
         );

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use futures::future::try_join_all;
 use headcount::roster::{Cause, OfflineEvent, OfflineEvents};
 use headcount::{AnyNode, Error, Presence as _, Roster};
@@ -40,6 +41,16 @@ async fn metas(roster: &Roster<u32>, player: &str) -> Vec<u32> {
 async fn next(events: &mut OfflineEvents) -> OfflineEvent {
     let event = tokio::time::timeout(TIMEOUT, events.recv()).await;
     event.expect("an event is due").expect("the node runs")
+}
+
+/// The stored offline marks of a roster.
+pub(crate) async fn marks(node: &AnyNode, roster: &str) -> Vec<Bytes> {
+    let key = match node.cluster() {
+        Some(_) => format!("headcount:offline:1:{roster}"),
+        None => format!("headcount:2:{{0}}:m:{roster}"),
+    };
+    let fields = node.presence().hgetall(key).await.unwrap();
+    fields.into_iter().map(|(_, mark)| mark).collect()
 }
 
 async fn until_deleted(node: &AnyNode, keys: &[&str]) {
@@ -238,7 +249,7 @@ async fn an_event_returns_until_it_is_acknowledged(a: AnyNode, b: AnyNode) {
     }
     assert_eq!(reported, names);
     until("one mark is left", async || {
-        a.presence().hlen("headcount:offline:1:online").await == Ok(1)
+        marks(&a, "online").await.len() == 1
     })
     .await;
     b.leave().await.unwrap();
@@ -255,7 +266,10 @@ async fn an_acknowledgement_spares_a_later_visit(a: AnyNode, b: AnyNode) {
     let second = next(&mut events).await;
     assert_eq!(second.key(), "ann");
     second.ack().await.unwrap();
-    until_deleted(&a, &["headcount:offline:1:online"]).await;
+    until("no mark is left", async || {
+        marks(&a, "online").await.is_empty()
+    })
+    .await;
 }
 
 async fn a_player_has_one_mark_and_a_refused_one_has_none(a: AnyNode, _: AnyNode) {
@@ -280,7 +294,7 @@ async fn a_player_has_one_mark_and_a_refused_one_has_none(a: AnyNode, _: AnyNode
         table.track("di", &too_large).await,
         Err(Error::TooLarge { .. })
     ));
-    assert_eq!(a.presence().hlen("headcount:offline:1:table").await, Ok(2));
+    assert_eq!(marks(&a, "table").await.len(), 2);
 }
 
 async fn another_stream_takes_over_and_reports_the_sessions_of_other_handles(
@@ -296,7 +310,7 @@ async fn another_stream_takes_over_and_reports_the_sessions_of_other_handles(
     let mut second = b.roster::<()>("online").offline(SECOND).await.unwrap();
     let session = a.presence().track("online", "ann", "").await.unwrap();
     until("she is marked", async || {
-        b.presence().hlen("headcount:offline:1:online").await == Ok(1)
+        marks(&b, "online").await.len() == 1
     })
     .await;
     drop((first, session));

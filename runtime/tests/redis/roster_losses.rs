@@ -116,7 +116,7 @@ async fn the_eviction_of_any_key_is_repaired() {
         keys
     };
     let all = keys().await;
-    assert_eq!(all.len(), 7, "{all:?}");
+    assert_eq!(all.len(), 8, "{all:?}");
     for key in &all {
         server.other(&["DEL", key]).await;
         until(&format!("{key} is back"), async || keys().await == all).await;
@@ -253,7 +253,7 @@ async fn a_restored_mark_keeps_the_end_of_its_window() {
     until_listed(&table, &[]).await;
     server.other(&["FLUSHALL"]).await;
     table.count().await.unwrap();
-    let marks = async || node.presence().hgetall("headcount:offline:1:table").await;
+    let marks = async || node.presence().hgetall("headcount:2:{0}:m:table").await;
     until("it is back", async || marks().await.unwrap().len() == 1).await;
     let mark = marks().await.unwrap().remove(0).1;
     let times = str::from_utf8(&mark).unwrap().split(' ').skip(2).take(2);

@@ -146,6 +146,12 @@ impl RedisPresence {
         Ok(self.read_player(topic, None).await?.1)
     }
 
+    pub async fn count_marks(&self, topic: &[u8]) -> Result<usize> {
+        self.check_open()?;
+        let backend = self.backend();
+        (backend.count_marks(topic).await).map_err(|fault| backend.error(fault))
+    }
+
     /// This process's whole copy of a topic, with all changes that have been notified so far.
     pub async fn local_topic(&self, topic: &[u8]) -> Result<LocalTopic> {
         self.await_earlier_removals().await?;

@@ -6,9 +6,13 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
+use super::history::IncidentKind;
 use super::redis_fault::RedisFault;
 
-pub(super) const PLAYERS: usize = 5;
+pub(super) const PLAYERS: usize = 6;
+
+/// The last player, whose visits are timed by the faults. The others' are random.
+const WITNESS: usize = PLAYERS - 1;
 
 /// The servers are ready before this time.
 const START: Duration = Duration::from_secs(5);
@@ -120,7 +124,7 @@ impl Plan {
             faults: Vec::new(),
             end: START + Duration::from_secs(length),
         };
-        for player in 0..PLAYERS {
+        for player in 0..WITNESS {
             plan.add_visits(player, &mut dice);
         }
         // Its own generator leaves the other plans as they are.
@@ -140,6 +144,9 @@ impl Plan {
                 .and_then(|dice| plan.redis_fault_instead_of(&fault, seed, dice))
                 .map_or(fault, Fault::Redis);
             plan.add_kick_near(at, &mut dice);
+            if backend == Backend::Redis {
+                plan.add_witness(at, &fault);
+            }
             let busy_for = fault.length();
             plan.faults.push((at, fault));
             at += busy_for;
@@ -223,6 +230,55 @@ impl Plan {
             let (player, server) = (tab.player, (tab.server + 1) % self.servers);
             let at = (at + between(dice, 0, 5_000)).min(self.end);
             self.kicks.push(Kick { player, server, at });
+        }
+    }
+
+    /// Adds the visits that depend on a repair, which random ones rarely do: a session that is away during
+    /// a loss of data, and a kick and a login that a server misses while it is cut off.
+    fn add_witness(&mut self, at: Duration, fault: &Fault) {
+        const LEAD: Duration = Duration::from_millis(1_500);
+        const MOMENT: Duration = Duration::from_millis(200);
+        let cut_off = match *fault {
+            Fault::Pause { server, length } => Some((server, at, length)),
+            Fault::Partition { length, .. } => Some((0, at, length)),
+            Fault::Redis(fault) => {
+                let (begins_at, late) = (at + fault.preparation(), fault.late);
+                let on_time = late.map_or(0, |it| (it.server + 1) % self.servers);
+                let paused = late.filter(|it| it.absence == IncidentKind::Pause);
+                if paused.is_none() {
+                    self.add_witness_tab(
+                        on_time,
+                        begins_at.saturating_sub(LEAD),
+                        begins_at.saturating_sub(MOMENT),
+                    );
+                }
+                paused.map(|it| (it.server, begins_at, it.delay))
+            }
+            Fault::Deploy | Fault::Crashes { .. } | Fault::FullMemory { .. } | Fault::Restore => {
+                None
+            }
+        };
+        if let Some((server, from, length)) = cut_off {
+            // It outlasts the server's recovery.
+            self.add_witness_tab(server, from.saturating_sub(LEAD), from + length + 4 * LEAD);
+            self.add_witness_tab(server, from + MOMENT, from + LEAD);
+            self.kicks.push(Kick {
+                player: WITNESS,
+                server: self.servers - 1 - usize::from(server == self.servers - 1),
+                at: (from + length / 2).min(self.end),
+            });
+        }
+    }
+
+    fn add_witness_tab(&mut self, server: usize, opens_at: Duration, closes_at: Duration) {
+        if opens_at < self.end {
+            self.tabs.push(Tab {
+                player: WITNESS,
+                server,
+                opens_at,
+                closes_at: closes_at.min(self.end),
+                quits: false,
+            });
         }
     }
 

@@ -90,14 +90,21 @@ impl RedisFault {
 
     pub(super) fn length(self) -> Duration {
         let delay = self.late.map_or(Duration::ZERO, |it| it.delay);
-        let preparation = match self.kind {
-            RedisFaultKind::Full { length } => return length,
+        if let RedisFaultKind::Full { length } = self.kind {
+            return length;
+        }
+        self.preparation() + delay.max(Duration::from_secs(2))
+    }
+
+    /// The time from its start until the servers are affected.
+    pub(super) fn preparation(self) -> Duration {
+        match self.kind {
             RedisFaultKind::OldSnapshot { age } => age,
             RedisFaultKind::Failover { lag } => lag,
             RedisFaultKind::EmptyRestart
             | RedisFaultKind::FlushAll
-            | RedisFaultKind::Eviction { .. } => Duration::ZERO,
-        };
-        preparation + delay.max(Duration::from_secs(2))
+            | RedisFaultKind::Eviction { .. }
+            | RedisFaultKind::Full { .. } => Duration::ZERO,
+        }
     }
 }

@@ -12,6 +12,7 @@ use runtime_harness::visits::{
 };
 use tokio::time::sleep;
 
+use super::declared_keys::DeclaredKeys;
 use super::servers::Servers;
 use crate::proxy::{Proxy, Stall};
 use crate::redis_server::Server;
@@ -39,6 +40,7 @@ pub(super) struct FaultyRedis {
     /// The starts of the epochs that it has seen, in microseconds of Redis' clock.
     epochs: BTreeSet<u64>,
     restarts: Vec<f64>,
+    declared_keys: DeclaredKeys,
 }
 
 impl FaultyRedis {
@@ -46,6 +48,8 @@ impl FaultyRedis {
     pub(super) async fn start(servers: usize, log: Log, clock: Clock) -> (Self, RedisBuilder) {
         let (primary, options) = Server::with_minimal_acl().await;
         let proxies = join_all((0..servers).map(|_| Proxy::start(&primary))).await;
+        let declared_keys = DeclaredKeys::default();
+        declared_keys.monitor(&primary).await;
         let redis = Self {
             primary,
             proxies,
@@ -53,6 +57,7 @@ impl FaultyRedis {
             clock,
             epochs: BTreeSet::new(),
             restarts: Vec::new(),
+            declared_keys,
         };
         (redis, options)
     }
@@ -65,6 +70,7 @@ impl FaultyRedis {
     pub(super) async fn check(&mut self) -> Result<(), String> {
         self.record_epoch().await;
         self.check_epochs()?;
+        self.declared_keys.check()?;
         self.check_nothing_is_left().await
     }
 
@@ -104,7 +110,7 @@ impl FaultyRedis {
             "headcount:2:{0}:r:*",
             "headcount:2:{0}:counts",
             "headcount:2:{0}:names",
-            "headcount:offline:1:*",
+            "headcount:2:{0}:m:*",
         ] {
             let keys = self.primary.other(&["KEYS", pattern]).await;
             if keys != Value::Array(Vec::new()) {
@@ -208,6 +214,7 @@ impl FaultyRedis {
                 self.disconnect_all().await;
                 // That kills the old one.
                 self.primary = successor.unwrap();
+                self.declared_keys.monitor(&self.primary).await;
                 for proxy in &self.proxies {
                     proxy.redirect_to(&self.primary);
                 }
@@ -280,6 +287,7 @@ impl FaultyRedis {
     async fn restart(&mut self) {
         self.primary.kill();
         self.primary.restart().await;
+        self.declared_keys.monitor(&self.primary).await;
     }
 
     async fn configure(&self, name: &str, value: &str) {

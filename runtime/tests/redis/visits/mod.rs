@@ -1,15 +1,18 @@
 //! Sessions that are away, kicks and offline events, where Redis or a node fails.
 
 mod checker;
+mod declared_keys;
 mod faulty_redis;
 mod npm;
 mod servers;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use headcount::backend::redis::{RedisBuilder, RedisNode};
 use headcount::roster::{Cause, OfflineEvents};
-use headcount::{DisconnectReason, Node, Roster};
+use headcount::{DisconnectReason, Import, Node, Presence as _, Roster};
+use runtime_harness::nodes::{config, join};
 
 use crate::proxy::Proxy;
 use crate::redis_server::{DEADLINE, SHORT_LEASE, Server, until};
@@ -189,6 +192,84 @@ async fn a_seat_outlasts_a_leave_during_which_redis_refuses_to_mark_it_as_away()
     server.other(&["DEL", &deadlines]).await;
     let sweeper = start("sweeper", options.lease(SHORT_LEASE)).await;
     until_away(&table(&sweeper), "ann", &[true]).await;
+}
+
+/// The time of an end is an upper bound, which grows with the delay of its batch.
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn the_mark_is_that_of_a_server_s_last_drop_although_an_earlier_one_was_delayed() {
+    let server = Server::start().await;
+    let node = start("a", server.options()).await;
+    let table = table(&node).reconnect_window(Duration::ZERO);
+    let last = table.track("ann", &2).await.unwrap();
+    drop(table.track("ann", &1).await.unwrap());
+    until_away(&table, "ann", &[false]).await;
+    let (data, key) = (node.presence(), format!("{PREFIX}m:table"));
+    let (field, mark) = data.hgetall(&key).await.unwrap().remove(0);
+    let mut words: Vec<_> = str::from_utf8(&mark).unwrap().split(' ').collect();
+    let delayed = (words[2].parse::<u64>().unwrap() + 60_000).to_string();
+    words[2] = &delayed;
+    data.hset(&key, field, words.join(" ")).await.unwrap();
+
+    drop(last);
+    let mut events = table.offline(SECOND).await.unwrap();
+    assert_eq!(
+        handle(&mut events).await,
+        ("ann".into(), Cause::Dropped, Some(2))
+    );
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn marks_in_the_key_of_a_cluster_are_reported_unless_their_player_has_a_newer_one() {
+    const PLAYERS: usize = 700;
+    let (server, options) = Server::with_minimal_acl().await;
+    let node = start("a", options).await;
+    let (data, old_key) = (node.presence(), "headcount:offline:1:table");
+    let zeros = "0".repeat(32);
+    for player in 0..PLAYERS {
+        let mark = format!("end:1 {zeros} 1000 1000 dropped 1");
+        let field = format!("{zeros}{player}");
+        data.hset(old_key, field, mark).await.unwrap();
+    }
+    let table = table(&node);
+    table.track("0", &2).await.unwrap().end().await.unwrap();
+
+    let mut events = table.offline(SECOND).await.unwrap();
+    let mut reported = BTreeMap::new();
+    while reported.len() < PLAYERS {
+        let (player, cause, meta) = handle(&mut events).await;
+        assert_eq!(reported.insert(player, (cause, meta)), None);
+    }
+    assert_eq!(reported.remove("0"), Some((Cause::Ended, Some(2))));
+    assert!(reported.values().all(|it| *it == (Cause::Dropped, Some(1))));
+    assert_eq!(
+        server.other(&["EXISTS", old_key]).await,
+        redis::Value::Int(0)
+    );
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn an_import_brings_the_events_that_are_due_into_a_cluster() {
+    let server = Server::start().await;
+    let node = start("a", server.options()).await;
+    let ann = table(&node).track("ann", &1).await.unwrap();
+    ann.end().await.unwrap();
+    node.leave().await.unwrap();
+
+    let cluster = join(config("b"), []).await;
+    let import = Import::from(server.options());
+    import.run(&cluster.presence(), |_| {}).await.unwrap();
+    let mut events = cluster
+        .roster::<u32>("table")
+        .offline(SECOND)
+        .await
+        .unwrap();
+    assert_eq!(
+        handle(&mut events).await,
+        ("ann".into(), Cause::Ended, Some(1))
+    );
 }
 
 /// The copies' tasks end on other threads, while the node is still stopping.

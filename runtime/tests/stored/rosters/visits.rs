@@ -63,7 +63,12 @@ async fn a_redis_keeps_its_windows_marks_and_kicks() {
     assert_ne!(server.other(&order).await, redis::Value::Nil);
     let kim = table(&node).track("kim", &Player { level: 9 }).await;
     kim.unwrap().update(&Player { level: 10 }).await.unwrap();
-    for pattern in [KICKS_KEY, "headcount:presence:*", "headcount:lingering:*"] {
+    for pattern in [
+        KICKS_KEY,
+        "headcount:presence:*",
+        "headcount:lingering:*",
+        "headcount:offline:1:*",
+    ] {
         let keys = crate::fixtures::redis::strings(&server, &["KEYS", pattern]).await;
         assert!(keys.is_empty(), "{keys:?}");
     }

@@ -26,6 +26,7 @@ use self::report::KeyOutcome;
 use self::source::{ImportSource, SourceKey};
 use self::target::ImportTarget;
 use super::options::RedisBuilder;
+use super::rosters::keys::marks_key_in_cluster;
 
 /// The estimated size at which a batch takes no further key.
 const BATCH_BYTES: usize = 2 << 20;
@@ -235,7 +236,9 @@ async fn copy_page<P: Presence>(
         let mut dumps = Vec::with_capacity(batch.len());
         for (found, read) in batch.into_iter().zip(read) {
             match read {
-                Some(SourceKey::Data(dump)) => dumps.push((found.key, dump)),
+                Some(SourceKey::Data(dump)) => {
+                    dumps.push((marks_key_in_cluster(&found.key).unwrap_or(found.key), dump));
+                }
                 Some(SourceKey::Done(outcome)) => record(found.key, outcome),
                 None => unread.extend(
                     source

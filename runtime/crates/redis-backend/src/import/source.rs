@@ -22,6 +22,7 @@ use super::report::{ImportRefusal, KeyOutcome};
 use crate::connections::bulk::{BulkConnection, checked};
 use crate::connections::reply;
 use crate::error::RedisFault;
+use crate::rosters::keys::marks_key_in_cluster;
 use crate::topics::pubsub::escape_glob;
 
 type Result<T, E = RedisFault> = std::result::Result<T, E>;
@@ -474,6 +475,9 @@ fn is_ownership_record(key: &[u8]) -> bool {
     let Some(record) = key.strip_prefix(RESERVED_PREFIX) else {
         return false;
     };
+    if marks_key_in_cluster(key).is_some() {
+        return false;
+    }
     RECORD_NAMES.iter().any(|name| record == name.as_bytes())
         || RECORD_PREFIXES
             .iter()

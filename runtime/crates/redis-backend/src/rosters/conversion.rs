@@ -1,8 +1,11 @@
-//! The conversion of the sessions and kick orders of release 0.1 (format 1).
+//! The conversion of the sessions, kick orders and offline marks of release 0.1 (format 1).
 //!
 //! The first lease of this release has ended all old origins, and has set the key `nodes` to `converting`.
 //! Every node that starts until that is `converted` runs these steps, which can be repeated: it adds each
-//! entry to the new format, and then removes it from the old. Offline marks have kept their format.
+//! entry to the new format, and then removes it from the old.
+//!
+//! Only `SCAN`, which the ACL need not allow, could find the rosters that have marks but no session. So
+//! each roster's marks are moved before they are used.
 
 use std::pin::pin;
 
@@ -10,7 +13,7 @@ use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
 use headcount_presence::internal::{
-    KickOrder, SessionOptions, parse_field, split_names, topic_key,
+    KickOrder, SessionOptions, marks_key, parse_field, split_names, topic_key,
 };
 use headcount_presence::types::reserved_keys::KICKS_KEY;
 use headcount_presence::{Error, PresenceRef};
@@ -63,6 +66,21 @@ pub(super) async fn convert(backend: &Backend) -> Result<(), Error> {
         .run(&finish)
         .await
         .map_err(|fault| backend.error(fault))?;
+    Ok(())
+}
+
+/// Moves the marks that release 0.1, or an export from a cluster, has written for a roster.
+pub(super) async fn move_marks(backend: &Backend, roster: &[u8]) -> Result<(), RedisFault> {
+    let rosters = &backend.rosters;
+    let (old, new) = (
+        backend.prefixed(&marks_key(roster)),
+        rosters.keys.marks(roster),
+    );
+    let mut cursor = "0".to_owned();
+    while reply::flag(backend.link.query(redis::cmd("EXISTS").arg(&old)).await?)? {
+        let call = rosters.move_marks_script.call([&old[..], &new]);
+        cursor = reply::text(backend.run(&call.arg(cursor)).await?)?;
+    }
     Ok(())
 }
 
@@ -146,6 +164,7 @@ impl Conversion<'_> {
         } = session;
         let on_field = |name| redis::cmd(name).arg(&key[..]).arg(&field[..]).take();
         if let Some(meta) = self.query(&on_field("HGET"), reply::bulk).await? {
+            (move_marks(self.0, &subject.roster).await).map_err(|fault| self.0.error(fault))?;
             let time = reference.login().map_or(1, |it| it.time.wall().0 * 1_000);
             let window = SessionOptions::of(*reference).window().unwrap_or_default();
             let operation = Operation::new("convert", subject, Some(*reference));

@@ -3,6 +3,7 @@
 //! | key | content |
 //! |---|---|
 //! | `r:<roster>` | A hash from each player to their [record](super::record). |
+//! | `m:<roster>` | Its offline marks, with the fields and values that they have in a cluster. |
 //! | `counts`, `names` | A hash from each roster to its players and sessions, and a sorted set of those names. |
 //! | `deadlines` | The sessions that are away, scored by their deadline. |
 //! | `orders`, `quits` | The times of recent kicks and replacements, and of recent calls of `end`, by player. |
@@ -10,8 +11,6 @@
 //! | `processes` | A hash from each process to the origin of its lease, or to nothing during its sweep. |
 //! | `own:<process>` | A hash from each of its references to that session's roster and player. |
 //! | `state` | The epoch, when it settles, the latest version, and each process's write number. |
-//!
-//! Offline marks keep the key and the format that they have in a cluster.
 
 use bytes::Bytes;
 use headcount_presence::PresenceRef;
@@ -66,7 +65,7 @@ impl Keys {
     }
 
     pub(super) fn marks(&self, roster: &[u8]) -> Vec<u8> {
-        [&self.key_prefix[..], &marks_key(roster)].concat()
+        [&self.key_prefix, ROSTERS_PREFIX, b"m:", roster].concat()
     }
 
     pub(super) fn index(&self, process: u64) -> Vec<u8> {
@@ -77,6 +76,12 @@ impl Keys {
     pub(super) fn channels(&self) -> Vec<u8> {
         [&self.key_prefix, ROSTERS_TOPIC_PREFIX].concat()
     }
+}
+
+/// The key under which a cluster stores a key of offline marks. Neither has the key prefix.
+pub(crate) fn marks_key_in_cluster(key: &[u8]) -> Option<Bytes> {
+    let roster = key.strip_prefix(ROSTERS_PREFIX)?.strip_prefix(b"m:")?;
+    Some(marks_key(roster))
 }
 
 impl Subject {

@@ -12,7 +12,7 @@
 mod conversion;
 pub(crate) mod copies;
 mod crash_detector;
-mod keys;
+pub(crate) mod keys;
 mod maintenance;
 mod operation;
 mod outbox;
@@ -67,6 +67,7 @@ pub(crate) struct Rosters {
     write_script: PreparedScript,
     read_script: PreparedScript,
     maintenance_script: PreparedScript,
+    move_marks_script: PreparedScript,
     outbox: Mutex<Outbox>,
     has_writes: Notify,
     /// The writes that have not been handed to the connection.
@@ -187,6 +188,7 @@ impl Rosters {
             write_script: script!("lua/records.lua", "lua/write.lua"),
             read_script: script!("lua/read.lua"),
             maintenance_script: script!("lua/maintain.lua"),
+            move_marks_script: PreparedScript::new(include_str!("lua/move_marks.lua")),
             outbox: Mutex::default(),
             has_writes: Notify::new(),
             unsent: BackgroundWrites::default(),

@@ -70,6 +70,11 @@ impl Backend {
         Ok((sessions, page.players))
     }
 
+    pub(crate) async fn count_marks(&self, roster: &[u8]) -> Result<usize> {
+        let key = self.rosters.keys.marks(roster);
+        reply::count(self.link.query(redis::cmd("HLEN").arg(key)).await?)
+    }
+
     /// Waits until a read would be executed after this node's earlier writes of rosters.
     pub(super) async fn await_sent(&self) -> Result<()> {
         if !call_order::is_ordered() {

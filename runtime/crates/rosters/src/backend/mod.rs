@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
-use headcount_presence::internal::{Blob, Login, Mark, SessionOptions, marks_key};
+use headcount_presence::internal::{Blob, Login, Mark, SessionOptions};
 use headcount_presence::{ClusterPresence, Presence, Present, Result, Tracked};
 
 use self::cluster::ClusterBackend;
@@ -202,9 +202,4 @@ impl Backend {
             None
         ))
     }
-}
-
-/// Marks are an ordinary hash on both backends.
-async fn count_marks(data: &impl Presence, roster: &str) -> Result<usize> {
-    data.hlen(marks_key(roster.as_bytes())).await
 }

@@ -9,7 +9,7 @@ use headcount_presence::internal::{Blob, Login, Mark, SessionOptions};
 use headcount_presence::{ClusterPresence, Present, Result, Tracked};
 use headcount_redis::RedisPresence;
 
-use super::{RosterBackend, Visit, count_marks};
+use super::{RosterBackend, Visit};
 use crate::guard::Connection;
 use crate::login_clock::LoginClock;
 
@@ -109,7 +109,7 @@ impl RosterBackend for Arc<RedisBackend> {
     }
 
     async fn mark_count(&self, roster: &str) -> Result<usize> {
-        count_marks(&self.presence, roster).await
+        self.presence.count_marks(roster.as_bytes()).await
     }
 
     fn now(&self) -> WallMs {

@@ -14,6 +14,7 @@ use super::subscriptions::{Subscription, await_confirmed};
 use super::{CopyState, Progress, RETRY_DELAY, TableCopy, Wait, Waiter};
 use crate::backend::Backend;
 use crate::error::RedisFault;
+use crate::rosters::conversion;
 use crate::rosters::keys::Channel;
 use crate::rosters::reads::{Page, Table};
 
@@ -201,6 +202,9 @@ impl TableCopy {
 
     /// Makes the copy live. Even if that fails, its callers may have been served.
     async fn load(&self, backend: &Backend) -> Result<(), RedisFault> {
+        if let Table::Marks(roster) = &self.table {
+            conversion::move_marks(backend, roster).await?;
+        }
         let mut confirmation = self.with_whole(|it| it.subscription.confirm(backend));
         // A copy that has content is loaded again after a gap, which follows its new subscription.
         let is_new = self.with_whole(|it| !it.has_content || !it.next_readers.is_empty());

@@ -187,12 +187,14 @@ local function write_mark(mark, reference)
 end
 
 -- Leaves the mark of another session that is connected or has ended later. In old data, a session that seems connected
--- may have ended, so it counts only if it began after `connected_after`.
-local function write_end_mark(reference, since, till, cause, meta, connected_after)
+-- may have ended, so it counts only if it began after `connected_after`. With `is_in_order`, the ends of this process
+-- so far were earlier, whatever their estimated times say.
+local function write_end_mark(reference, since, till, cause, meta, connected_after, is_in_order)
   local _, other, other_since = read_mark()
   if other ~= reference then
     local session = not other_since and session_of(other)
-    if (other_since or 0) * 1000 > since then return end
+    local is_earlier = is_in_order and sub(other, 1, 16) == process
+    if (other_since or 0) * 1000 > since and not is_earlier then return end
     if session and session.till == 0 and session.time > (connected_after or -1) then return end
   end
   write_mark(format('end:1 %s %d %d %s', reference, since / 1000, till / 1000, cause) .. (meta and ' ' .. meta or ''), reference)

@@ -164,7 +164,10 @@ function actions.depart(reference, flags, meta, limit, time, mode, at, elapsed, 
     stays = not has_login_after(since, 'W') and order_of(QUITS, '') <= since
   end
   if cause ~= '' and has(flags, 'M') then
-    write_end_mark(reference, since, stays and till or math.min(till, stamp), cause, meta_for_mark(meta), mode == 'restore' and since)
+    -- A sweep or a kick that had written the mark would also have ended this session.
+    local is_in_order = mode == 'write' and session and session.till == 0
+    write_end_mark(reference, since, stays and till or math.min(till, stamp), cause, meta_for_mark(meta),
+      mode == 'restore' and since, is_in_order)
   end
   if not stays then
     if session then remove(index) end

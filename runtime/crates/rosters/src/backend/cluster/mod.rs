@@ -14,11 +14,13 @@ use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
 use headcount_presence::internal::{
     Blob, Eviction, KickOrder, Login, LoginTime, Mark, SessionOptions, marks_key,
 };
-use headcount_presence::{ClusterPresence, Error, Present, Result, Tracked, Tracking as _};
+use headcount_presence::{
+    ClusterPresence, Error, Presence as _, Present, Result, Tracked, Tracking as _,
+};
 
 use self::exclusive::ExclusiveRosters;
 use self::guards::Guards;
-use super::{RosterBackend, Visit, count_marks};
+use super::{RosterBackend, Visit};
 use crate::guard::Connection;
 use crate::login_clock::LoginClock;
 use crate::tasks::Tasks;
@@ -201,7 +203,7 @@ impl RosterBackend for Arc<ClusterBackend> {
     }
 
     async fn mark_count(&self, roster: &str) -> Result<usize> {
-        count_marks(&self.presence, roster).await
+        self.presence.hlen(marks_key(roster.as_bytes())).await
     }
 
     fn now(&self) -> WallMs {
