@@ -282,7 +282,7 @@ long_redis() {
         env PROPTEST_CASES=100000 cargo test "${workspace_flags[@]}" --test differential -- --include-ignored --skip redis_port::
     step "2,000 cases of each comparison at the Redis port" \
         env PROPTEST_CASES=2000 cargo test "${workspace_flags[@]}" --test differential redis_port:: -- --include-ignored
-    step "players' visits on Redis, 20 seeds" cargo test "${workspace_flags[@]}" --test redis visits::checker:: -- --ignored
+    step "players' visits on Redis, 50 seeds" cargo test "${workspace_flags[@]}" --test redis visits::checker:: -- --ignored
     if needs "the lobby on a distant Redis" node npm; then
         step "build the lobby, optimised" cargo build "${optimised_flags[@]}" --example lobby
         step "example: lobby, 5,000 players through a rolling restart and a Sentinel failover" examples/lobby/soak

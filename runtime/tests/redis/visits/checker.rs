@@ -112,9 +112,9 @@ async fn play(seed: u64) -> Result<(), String> {
 
 #[macro_harness::needs_redis]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "it runs in real time for two minutes, and needs a quiet machine"]
+#[ignore = "it runs in real time for five minutes, and needs a quiet machine"]
 async fn random_visits_keep_their_promises_on_redis() {
-    let runs = futures::stream::iter(headcount_simulations::seeds(0..20))
+    let runs = futures::stream::iter(headcount_simulations::seeds(0..50))
         .map(async |seed| {
             Box::pin(play(seed))
                 .await
