@@ -242,6 +242,34 @@ async fn the_mark_is_that_of_a_server_s_last_drop_although_an_earlier_one_was_de
     );
 }
 
+/// The first session learns that its mark is replaced before it has the reply, and asks again.
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn the_mark_is_that_of_a_server_s_last_drop_although_a_notice_overtakes_the_reply() {
+    let server = Server::start().await;
+    let proxy = Proxy::start(&server).await;
+    let node = start("a", proxy.options()).await;
+    let table = table(&node).reconnect_window(Duration::ZERO);
+    let last = table.track("ann", &2).await.unwrap();
+    let first = table.track("ann", &1).await.unwrap();
+    let (key, field) = (format!("{PREFIX}m:table"), format!("{:032}ann", 0));
+    let version = async || {
+        let version = server.other(&["HGET", &format!("{PREFIX}state"), "version"]);
+        redis::from_redis_value::<u64>(version.await).unwrap()
+    };
+    let before = version().await;
+    proxy.hold_at("depart");
+    drop((first, last));
+    until("it has asked again", async || version().await >= before + 3).await;
+    let mark: String =
+        redis::from_redis_value(server.other(&["HGET", &key, &field]).await).unwrap();
+    assert!(mark.ends_with(" dropped 2"), "{mark}");
+    proxy.release();
+    // Sessions that replaced each other's marks would take turns.
+    assert_eq!(table.count().await, Ok(0));
+    assert_eq!(version().await, before + 3);
+}
+
 #[macro_harness::needs_redis]
 #[tokio::test]
 async fn marks_in_the_key_of_a_cluster_are_reported_unless_their_player_has_a_newer_one() {

@@ -268,6 +268,7 @@ impl Outbox {
             *at = now + backoff.next_delay();
         }
         self.refused.insert(*reference);
+        self.sessions.handle_failure(*reference);
         true
     }
 
@@ -289,6 +290,9 @@ impl Outbox {
     /// Puts writes back at the front of the queue.
     pub(super) fn requeue(&mut self, writes: Vec<Write>) {
         for write in writes.into_iter().rev() {
+            if let Change::Synchronize(reference) = write.change {
+                self.sessions.handle_failure(reference);
+            }
             self.queue.push_front(write);
         }
     }

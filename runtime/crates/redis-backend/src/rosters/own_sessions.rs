@@ -87,7 +87,10 @@ struct Departure {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Progress {
     Unsent,
+    /// It is in flight, so Redis executes it before any later write.
     Sent,
+    /// Its batch has failed, or Redis has refused it.
+    Failed,
     /// Redis has had it. Without a loss, whatever is missing there has been ended or handled.
     Stored,
 }
@@ -288,9 +291,10 @@ impl OwnSessions {
             _ if session.is_lost && !departure.is_abandoned => "restore",
             Progress::Stored if !session.is_lost => "verify",
             _ if departure.is_abandoned => "unconfirmed",
-            Progress::Unsent | Progress::Sent | Progress::Stored => "write",
+            Progress::Sent => "repeat",
+            Progress::Unsent | Progress::Failed | Progress::Stored => "write",
         };
-        if departure.progress == Progress::Unsent {
+        if matches!(departure.progress, Progress::Unsent | Progress::Failed) {
             departure.progress = Progress::Sent;
         }
         let Moment {
@@ -396,6 +400,15 @@ impl OwnSessions {
             session.is_lost = false;
             (departure.progress, departure.is_listed) = (Progress::Stored, is_away);
             departure.cause.take_if(|_| !has_mark);
+        }
+    }
+
+    /// The departure that was in flight may have had no effect.
+    pub(super) fn handle_failure(&mut self, reference: StoredRef) {
+        let session = self.sessions.get_mut(&reference);
+        let departure = session.and_then(|it| it.departure.as_mut());
+        if let Some(departure) = departure.filter(|it| it.progress == Progress::Sent) {
+            departure.progress = Progress::Failed;
         }
     }
 

@@ -149,6 +149,8 @@ end
 function actions.depart(reference, flags, meta, limit, time, mode, at, elapsed, window, cause)
   time, is_repair = tonumber(time), is_repair or mode == 'restore'
   local session, index = session_of(reference)
+  -- If its first write has had effect, another could replace the mark of a session that has ended since.
+  if mode == 'repeat' then mode = session and session.till == 0 and 'write' or 'verify' end
   -- Both are upper bounds: `at` is the node's estimate of this clock, and the operation may have waited to be sent.
   local since = math.min(tonumber(at), stamp - elapsed)
   local till = since + window
