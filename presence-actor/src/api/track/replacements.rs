@@ -44,6 +44,13 @@ impl ClusterPresence {
     /// Removes what the node of a replaced session has written before it had the order.
     pub fn remove_replaced_session(&self, reference: StoredRef, order: &ReplacementOrder) {
         let session = Location::new(&order.topic, &order.player, reference);
-        self.write(|state, _, now| session.remove(state, now));
+        self.write(|state, _, now| {
+            let meta = state.hget(&session.hash_key, &session.field, now);
+            if meta.is_ok_and(|it| it.is_some()) {
+                // No node may see the removal before the login that has replaced the session.
+                state.replica.fence_on_applied();
+                session.remove(state, now);
+            }
+        });
     }
 }

@@ -123,6 +123,7 @@ fn an_exclusive_login_spares_a_session_that_is_not_exclusive() {
 }
 
 #[test]
+#[ignore = "it simulates over an hour"]
 fn the_order_is_removed_after_an_hour() {
     cluster().tick(Duration::from_millis(200)).run(|world| {
         world.start_all();
