@@ -260,3 +260,28 @@ async fn a_restored_mark_keeps_the_end_of_its_window() {
     let times: Vec<u64> = times.map(|it| it.parse().unwrap()).collect();
     assert_eq!(times[1] - times[0], 200);
 }
+
+/// A node registers again only after a heartbeat.
+#[macro_harness::needs_redis]
+#[tokio::test]
+async fn a_node_starts_although_a_write_fails_during_its_conversion() {
+    let server = Server::start().await;
+    server
+        .other(&["SET", "headcount:nodes", "converting"])
+        .await;
+    let order = ["HSET", "headcount:kicks:1", "5:tableann", "7000000"];
+    server.other(&order).await;
+    let proxy = Proxy::start(&server).await;
+    proxy.hold_at("headcount:kicks:1");
+    let evict = async {
+        until("it reads the orders", async || {
+            server.call_count("hscan").await > 0
+        })
+        .await;
+        server.other(&["DEL", &format!("{PREFIX}state")]).await;
+        proxy.release();
+    };
+    let (_node, ()) = tokio::join!(start("a", proxy.options()), evict);
+    let converted = ["ZSCORE", &format!("{PREFIX}orders"), "k5:tableann"];
+    assert_ne!(server.other(&converted).await, redis::Value::Nil);
+}

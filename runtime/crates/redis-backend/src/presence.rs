@@ -188,11 +188,11 @@ impl RedisPresence {
         installation::claim_channels(&backend, &installation).await?;
         permissions::check_commands(&backend).await?;
         let lease_manager = LeaseManager::start(&backend, options.lease).await?;
-        // Before the lease task, whose sweeps would remove the sessions of release 0.1 unconverted.
-        let tasks = Arc::new(Box::pin(rosters::start(&backend)).await?);
+        // First, because a conversion can outlast the lease, and a failed write waits for a heartbeat.
         *backend.lease_task.lock() = Some(AbortOnDropHandle::new(executor::spawn(
             lease_manager.run(Arc::downgrade(&backend), requests),
         )));
+        let tasks = Arc::new(Box::pin(rosters::start(&backend)).await?);
         installation::check_not_displaced(&backend, &installation)?;
         Ok(Self {
             scope: RedisScope::new(&backend, tasks, EntryOwner::Shared),

@@ -18,6 +18,7 @@
 //!
 //! A Redis that is full refuses only the restore, so leases and removals continue and can free it.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -590,7 +591,8 @@ impl LeaseManager {
     /// them. Returns whether more may remain.
     async fn sweep_batch(&self, backend: &Backend) -> Result<bool, RedisFault> {
         let is_healthy = (self.healthy_since).is_some_and(|since| since.elapsed() >= self.lease);
-        let Some((_, renewed_ms)) = self.renewed.filter(|_| is_healthy) else {
+        let may_sweep = is_healthy && backend.rosters.is_converted.load(Ordering::Relaxed);
+        let Some((_, renewed_ms)) = self.renewed.filter(|_| may_sweep) else {
             return Ok(false);
         };
         let call = backend

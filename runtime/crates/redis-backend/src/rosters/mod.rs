@@ -86,6 +86,8 @@ pub(crate) struct Rosters {
     copies: Copies,
     shared_reads: SharedReads,
     is_leaving: AtomicBool,
+    /// Until then, a sweep could remove the sessions of release 0.1 unconverted.
+    pub(crate) is_converted: AtomicBool,
     /// It ends the writer, which outlasts the node's other tasks during a leave.
     ended: CancellationToken,
 }
@@ -136,6 +138,7 @@ pub(crate) async fn start(backend: &Arc<Backend>) -> Result<DropGuard> {
         closing.rosters.outbox.lock().close();
     });
     conversion::convert(backend).await?;
+    rosters.is_converted.store(true, Ordering::Relaxed);
     let maintenance = backend
         .stopped
         .clone()
@@ -202,6 +205,7 @@ impl Rosters {
             copies: Copies::default(),
             shared_reads: SharedReads::default(),
             is_leaving: AtomicBool::new(false),
+            is_converted: AtomicBool::new(false),
             ended: CancellationToken::new(),
         }
     }
