@@ -10,8 +10,7 @@ use bytes::Bytes;
 use headcount_cluster::NodeId;
 
 use super::keys::parse_field;
-use super::reference::StoredRef;
-use super::types::{Presences, Present};
+use super::types::{PresenceRef, Presences, Present};
 use crate::format::dot::OriginIx;
 
 /// Entries of tracked sessions.
@@ -43,7 +42,7 @@ pub(crate) struct SessionSource {
 struct CopiedSession<'a> {
     field: &'a [u8],
     key: &'a [u8],
-    reference: StoredRef,
+    reference: PresenceRef,
     node: Option<&'a NodeId>,
     meta: &'a [u8],
     is_away: bool,
@@ -136,7 +135,7 @@ pub fn presences_from_fields(fields: &[(Bytes, Bytes)]) -> Presences {
 impl CopiedSession<'_> {
     fn to_present(&self) -> Present {
         Present {
-            reference: self.reference.into(),
+            reference: self.reference,
             node: self.node.cloned(),
             meta: Bytes::copy_from_slice(self.meta),
             is_away: self.is_away,

@@ -34,7 +34,6 @@ impl Options {
             window_seconds: seconds as u16,
             lingers: seconds > 0,
             is_marked: self.reports_offline,
-            is_exclusive: self.is_exclusive,
         })
     }
 }
@@ -64,6 +63,7 @@ impl<M> Roster<M> {
         Visit {
             roster: self.name(),
             player,
+            is_exclusive: self.options.is_exclusive,
         }
     }
 
@@ -76,8 +76,7 @@ impl<M> Roster<M> {
     ) -> Result<Guard<M>> {
         let (roster, is_exclusive) = (&self.decoding.name, self.options.is_exclusive);
         if is_exclusive {
-            let reference = tracked.reference().stored();
-            Box::pin(self.backend.order_login(self.visit(key), reference)).await?;
+            Box::pin(self.backend.precede_later_logins()).await;
         }
         tracked.hand_over(self.options.window)?;
         if self.options.reports_offline {

@@ -3,7 +3,6 @@
 mod checker;
 mod crowds;
 mod losses;
-mod replacements;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
+use headcount_presence::PresenceRef;
 use headcount_presence::api::track::MarkedPlayer;
-use headcount_presence::internal::{Departure, Mark, StoredRef};
+use headcount_presence::internal::{Departure, Mark};
 use tokio::time::Instant;
 
 use super::remaining_sessions::RemainingSessions;
@@ -89,7 +90,7 @@ pub(super) enum Repair {
     Login,
     /// `session` is that of their login mark, if they have one.
     End {
-        session: Option<StoredRef>,
+        session: Option<PresenceRef>,
         seen_at: Instant,
     },
 }
