@@ -47,9 +47,11 @@ pub mod internal {
         COUNTS_CHANNEL_PREFIX, DIFFS_CHANNEL_PREFIX, client_presence_location, join_names,
         mark_field, marks_key, parse_field, session_field, split_names, topic_key,
     };
-    pub use crate::replica::presences::login::{KickOrder, Login, LoginTime, SessionOptions};
+    pub use crate::replica::presences::login::{
+        KickOrder, Login, LoginTime, ReplacementOrder, SessionOptions,
+    };
     pub use crate::replica::presences::mark::{Cause, Departure, Mark};
-    pub use crate::replica::presences::presences_from_fields;
+    pub use crate::replica::presences::{StoredRef, presences_from_fields};
     pub use crate::replica::reads::presence_inspect::{
         PresenceInspector, SessionInfo, SessionList,
     };

@@ -64,7 +64,8 @@ keys! {
     LOSSES_KEY: &[u8] = b"headcount:absent:1",
         restore: Skipped, acl: Protected, memory: Always;
     /// A hash of kick orders. Its fields are the length of a roster's name, a colon, that name, and a
-    /// player. A value is the login time up to which that player's sessions end.
+    /// player. A value is the login time up to which that player's sessions end. A field without a
+    /// colon is the reference of one session that a later login has replaced.
     KICKS_KEY: &[u8] = b"headcount:kicks:1",
         restore: Skipped, acl: Protected, memory: Always;
 

@@ -190,7 +190,7 @@ pub fn untrack(handle_id: u32, call: CallId, may_linger: bool) -> Option<String>
     let Guard::Json(guard) = guard else {
         return None;
     };
-    let reference = guard.reference();
+    let reference = guard.reference().stored();
     (may_linger && reference.login()?.options.lingers).then(|| reference.to_string())
 }
 

@@ -27,6 +27,7 @@ on_each_backend!(
     the_longest_name_that_offline_accepts_gets_its_events,
     a_session_that_is_away_says_so_and_follows_the_connected_ones,
     an_event_has_the_time_the_cause_and_the_metadata_of_the_last_session,
+    references_reveal_neither_a_server_nor_a_time,
     an_event_returns_until_it_is_acknowledged,
     an_acknowledgement_spares_a_later_visit,
     a_player_has_one_mark_and_a_refused_one_has_none,
@@ -226,6 +227,29 @@ async fn an_event_has_the_time_the_cause_and_the_metadata_of_the_last_session(
         );
         assert!(event.meta::<u32>().is_none() && (from..to).contains(&event.since()));
         event.ack().await.unwrap();
+    }
+}
+
+async fn references_reveal_neither_a_server_nor_a_time(a: AnyNode, _: AnyNode) {
+    let online = a.roster::<()>("online");
+    let _plain = a.presence().track("online", "plain", "").await.unwrap();
+    let names = ["ann", "bob", "cat"];
+    let guards = try_join_all(names.map(|it| online.track(it, &())))
+        .await
+        .unwrap();
+    let json = serde_json::to_value(online.list().await.unwrap()).unwrap();
+    let text = |player: &str| json[player][0]["reference"].as_str().unwrap();
+
+    // Stored references would share their first half, and the logins most of the second.
+    let all = ["ann", "bob", "cat", "plain"].map(text);
+    for range in [0..16, 16..26] {
+        let parts: BTreeSet<_> = all.iter().map(|it| &it[range.clone()]).collect();
+        assert_eq!(parts.len(), all.len(), "{all:?}");
+    }
+    let received: headcount::roster::List<()> = serde_json::from_value(json.clone()).unwrap();
+    for (name, guard) in names.iter().zip(&guards) {
+        assert_eq!(text(name), guard.reference().to_string());
+        assert_eq!(received[*name][0].reference, guard.reference());
     }
 }
 

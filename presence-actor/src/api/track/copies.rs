@@ -15,7 +15,7 @@ use super::player_stream::LocalTopic;
 use crate::collections::blob::Blob;
 use crate::format::dot::Owner;
 use crate::replica::presences::keys::{parse_field, session_field, topic_key};
-use crate::replica::presences::{PresenceRef, Present};
+use crate::replica::presences::{Present, StoredRef};
 
 /// What keeps a copy up to date, until it is dropped.
 pub type Source = Option<Arc<dyn CopySource>>;
@@ -44,17 +44,17 @@ impl LocalTopic {
             let queries = state.presence_queries(now).ok().flatten();
             let old = queries.map(|it| it.sessions_of(&self.topic, player));
             let old = old.into_iter().flatten();
-            let mut old: BTreeMap<PresenceRef, Present> =
-                old.map(|it| (it.reference, it)).collect();
+            let mut old: BTreeMap<StoredRef, Present> =
+                old.map(|it| (it.reference.stored(), it)).collect();
             for new in sessions {
                 let is_same = |it: Present| it.is_away == new.is_away && it.meta == new.meta;
-                if !old.remove(&new.reference).is_some_and(is_same) {
+                if !old.remove(&new.reference.stored()).is_some_and(is_same) {
                     let owner = if new.is_away {
                         Owner::SHARED
                     } else {
                         Owner::NODE
                     };
-                    let field = session_field(new.reference, player);
+                    let field = session_field(new.reference.stored(), player);
                     drop(state.replica.hset(owner, &key, &[&field, &new.meta], now));
                 }
             }

@@ -10,12 +10,12 @@ use headcount_cluster::WallMs;
 use crate::api::handle::ClusterPresence;
 use crate::format::dot::Owner;
 use crate::protocol::State;
-use crate::replica::presences::PresenceRef;
 use crate::replica::presences::keys::{
     KEY_PREFIX, join_names, marks_key, parse_field, session_field, split_names, topic_key,
 };
 use crate::replica::presences::login::SessionOptions;
 use crate::replica::presences::mark::{Cause, Departure, Mark};
+use crate::replica::presences::{PresenceRef, StoredRef};
 use crate::types::error::Result;
 use crate::types::reserved_keys::DEADLINES_KEY;
 
@@ -68,7 +68,7 @@ pub(super) enum Outcome {
 }
 
 impl Location {
-    pub(super) fn new(topic: &[u8], player: &[u8], reference: PresenceRef) -> Self {
+    pub(super) fn new(topic: &[u8], player: &[u8], reference: StoredRef) -> Self {
         Self {
             hash_key: Vec::from(topic_key(topic)).into(),
             field: Vec::from(session_field(reference, player)).into(),
@@ -77,15 +77,15 @@ impl Location {
 
     /// The key under which the session is tracked.
     pub(super) fn player(&self) -> &[u8] {
-        self.field.get(PresenceRef::DIGITS..).unwrap_or_default()
+        self.field.get(StoredRef::DIGITS..).unwrap_or_default()
     }
 
     pub(super) fn topic(&self) -> &[u8] {
         self.hash_key.strip_prefix(KEY_PREFIX).unwrap_or_default()
     }
 
-    fn reference(&self) -> PresenceRef {
-        parse_field(&self.field).map_or(PresenceRef::MIN, |(reference, _)| reference)
+    fn reference(&self) -> StoredRef {
+        parse_field(&self.field).map_or(StoredRef::MIN, |(reference, _)| reference)
     }
 
     /// Makes a connected session away for `linger`, or removes it.
@@ -243,7 +243,7 @@ impl ClusterPresence {
         player: &[u8],
         reference: PresenceRef,
     ) -> Result<()> {
-        let dropped = Location::new(topic, player, reference);
+        let dropped = Location::new(topic, player, reference.stored());
         self.write(|state, _, now| {
             let mut sessions = dropped.abandoned_of_player(state, now);
             if !sessions.contains(&dropped) {

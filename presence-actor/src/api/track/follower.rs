@@ -269,7 +269,7 @@ fn memory_of(key: &Blob) -> usize {
 fn digest(sessions: &[Present]) -> Option<NonZeroU64> {
     let hash = sessions.iter().fold(0, |seed, session| {
         let seed = seed ^ u64::from(session.is_away);
-        let seed = xxh3_64_with_seed(&session.reference.digits(), seed);
+        let seed = xxh3_64_with_seed(&session.reference.stored().digits(), seed);
         xxh3_64_with_seed(&session.meta, seed)
     });
     (!sessions.is_empty()).then(|| NonZeroU64::new(hash).unwrap_or(NonZeroU64::MIN))

@@ -13,7 +13,7 @@ use crate::api::handle::ClusterPresence;
 use crate::format::dot::Owner;
 use crate::replica::presences::keys::join_names;
 use crate::replica::presences::login::{KickOrder, LoginTime};
-use crate::replica::presences::{PresenceRef, Present};
+use crate::replica::presences::{Present, StoredRef};
 use crate::types::error::Result;
 use crate::types::reserved_keys::KICKS_KEY;
 
@@ -31,7 +31,7 @@ impl ClusterPresence {
         let (field, value) = (join_names(topic, player), order.encode());
         self.write(|state, _, now| {
             (state.replica).hset(Owner::SHARED, KICKS_KEY, &[&field, &value], now)?;
-            let locate = |it: &Present| Location::new(topic, player, it.reference);
+            let locate = |it: &Present| Location::new(topic, player, it.reference.stored());
             end_sessions(state, sessions.iter().map(locate), now)
         })?;
         self.shared().replicate().await
@@ -70,7 +70,7 @@ impl ClusterPresence {
     /// Ends the sessions that an order covers, and that were dropped before it arrived. Their own node
     /// has the presence index.
     pub fn end_kicked_sessions(&self, topic: &[u8], player: &[u8], order: LoginTime) -> Result<()> {
-        let is_covered = |it: &PresenceRef| it.login().is_some_and(|it| it.time <= order);
+        let is_covered = |it: &StoredRef| it.login().is_some_and(|it| it.time <= order);
         self.write(|state, _, now| {
             let queries = state.presence_queries(now)?;
             let sessions = queries.map(|it| it.abandoned_sessions(topic, player));

@@ -19,7 +19,7 @@ use super::departures::{Ending, Location};
 use crate::api::handle::ClusterPresence;
 use crate::api::sorted_index::LiveIndex;
 use crate::protocol::State;
-use crate::replica::presences::PresenceRef;
+use crate::replica::presences::StoredRef;
 use crate::replica::store::watching::watches::Isolation;
 use crate::types::reserved_keys::DEADLINES_KEY;
 use crate::types::score::Score;
@@ -37,19 +37,19 @@ const SESSIONS_PER_SLICE: usize = 256;
 pub(crate) struct Lingering {
     /// The sessions for which a leave must write something, with their windows. This and
     /// `is_leaving` change only under the state lock, so a guard and a leave cannot both miss a session.
-    connected: Mutex<BTreeMap<PresenceRef, (Location, Duration)>>,
+    connected: Mutex<BTreeMap<StoredRef, (Location, Duration)>>,
     is_leaving: AtomicBool,
     dropped: Mutex<BTreeSet<(Instant, Location)>>,
     is_first_deadline_earlier: Notify,
 }
 
 impl Lingering {
-    pub(super) fn register(&self, reference: PresenceRef, location: Location, linger: Duration) {
+    pub(super) fn register(&self, reference: StoredRef, location: Location, linger: Duration) {
         self.connected.lock().insert(reference, (location, linger));
     }
 
     /// Returns its reconnect window, unless a leave has taken the session.
-    pub(super) fn unregister(&self, reference: PresenceRef) -> Option<Duration> {
+    pub(super) fn unregister(&self, reference: StoredRef) -> Option<Duration> {
         let removed = self.connected.lock().remove(&reference);
         removed.map(|(_, linger)| linger)
     }
@@ -59,7 +59,7 @@ impl Lingering {
     }
 
     /// Whether a leave has taken a session that was registered.
-    pub(super) fn has_taken(&self, reference: PresenceRef) -> bool {
+    pub(super) fn has_taken(&self, reference: StoredRef) -> bool {
         self.is_leaving() && !self.connected.lock().contains_key(&reference)
     }
 

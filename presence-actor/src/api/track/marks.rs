@@ -7,7 +7,7 @@ use super::field_watch::{FieldWatch, LocalHash};
 use super::player_stream::LocalTopic;
 use super::queries::query;
 use crate::api::handle::ClusterPresence;
-use crate::replica::presences::PresenceRef;
+use crate::replica::presences::StoredRef;
 use crate::replica::presences::keys::{mark_field, marks_key, topic_key};
 use crate::replica::presences::mark::{Departure, Mark};
 use crate::types::error::{Error, Result};
@@ -68,26 +68,27 @@ impl MarkedRoster {
     }
 
     /// One of a player's connected sessions, or if `may_be_away` of any.
-    pub fn find_session(&self, player: &[u8], may_be_away: bool) -> Option<PresenceRef> {
+    pub fn find_session(&self, player: &[u8], may_be_away: bool) -> Option<StoredRef> {
         self.sessions.presence.read(|state, now| {
             let queries = state.presence_queries(now).ok()??;
             let sessions = || queries.each_session_of(&self.sessions.topic, player);
             let session = sessions().find(|it| !it.is_away);
             let session = session.or_else(|| sessions().next().filter(|_| may_be_away))?;
-            Some(session.reference)
+            Some(session.reference.stored())
         })
     }
 
     /// One of a player's first few sessions that is connected, and is not this one.
-    pub fn other_connected_session(&self, player: &[u8], than: PresenceRef) -> Option<PresenceRef> {
+    pub fn other_connected_session(&self, player: &[u8], than: StoredRef) -> Option<StoredRef> {
         self.sessions.presence.read(|state, now| {
             let queries = state.presence_queries(now).ok()??;
             let sessions = queries.each_session_of(&self.sessions.topic, player);
             let mut first = sessions.take(MAX_SEARCHED_SESSIONS);
             Some(
                 first
-                    .find(|it| !it.is_away && it.reference != than)?
-                    .reference,
+                    .find(|it| !it.is_away && it.reference.stored() != than)?
+                    .reference
+                    .stored(),
             )
         })
     }
@@ -96,7 +97,7 @@ impl MarkedRoster {
     pub fn departure(
         &self,
         player: &[u8],
-        session: Option<PresenceRef>,
+        session: Option<StoredRef>,
         seen_at: WallMs,
     ) -> Departure {
         (self.sessions.presence)

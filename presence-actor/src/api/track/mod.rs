@@ -32,6 +32,7 @@ mod marks;
 mod player_changes;
 mod player_stream;
 mod queries;
+mod replacements;
 mod seats;
 pub(crate) mod sessions;
 mod tracked;

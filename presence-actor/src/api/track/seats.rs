@@ -12,7 +12,7 @@ use super::tracked::Tracked;
 use crate::api::handle::ClusterPresence;
 use crate::collections::blob::Blob;
 use crate::protocol::seats::{SeatCall, SeatOutcome};
-use crate::replica::presences::PresenceRef;
+use crate::replica::presences::StoredRef;
 use crate::replica::presences::login::{Login, LoginTime};
 use crate::types::error::{Error, Result, TryAgain};
 
@@ -24,7 +24,7 @@ pub struct LostSeat {
     /// The key of its player.
     pub player: Blob,
     /// Its session.
-    pub reference: PresenceRef,
+    pub reference: StoredRef,
 }
 
 /// The guard of a pending call. Dropping it withdraws the request, or frees the seat.
@@ -76,7 +76,7 @@ impl ClusterPresence {
     }
 
     /// Whether a session is a seat of this node that has not ended.
-    pub fn holds_seat(&self, reference: PresenceRef) -> bool {
+    pub fn holds_seat(&self, reference: StoredRef) -> bool {
         self.read(|state, _| state.holds_seat(reference))
     }
 
@@ -109,7 +109,7 @@ impl ClusterPresence {
 }
 
 impl RequestGuard<'_> {
-    fn seat(&self, reference: PresenceRef) -> Tracked {
+    fn seat(&self, reference: StoredRef) -> Tracked {
         let location = Location::new(self.topic, self.player, reference);
         Tracked::of_seat(self.presence, reference, location)
     }

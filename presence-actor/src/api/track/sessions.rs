@@ -14,7 +14,7 @@ use super::feed::View;
 use super::player_changes::PlayerChanges;
 use crate::api::handle::Shared;
 use crate::collections::blob::Blob;
-use crate::replica::presences::{Diff, PresenceRef, Presences, Present};
+use crate::replica::presences::{Diff, Presences, Present, StoredRef};
 use crate::replica::store::watching::presence_watches::PresenceSelector;
 
 /// A session, and the key it is tracked under.
@@ -25,7 +25,7 @@ pub(crate) struct TopicSessions {
     /// By field.
     sessions: BTreeMap<Bytes, Session>,
     /// The same sessions, by key.
-    by_key: BTreeMap<(Bytes, PresenceRef), Session>,
+    by_key: BTreeMap<(Bytes, StoredRef), Session>,
 }
 
 impl View for TopicSessions {
@@ -105,7 +105,7 @@ impl TopicSessions {
     }
 
     fn sessions_of(&self, key: &Bytes) -> impl Iterator<Item = &Session> + use<'_> {
-        let range = (key.clone(), PresenceRef::MIN)..=(key.clone(), PresenceRef::MAX);
+        let range = (key.clone(), StoredRef::MIN)..=(key.clone(), StoredRef::MAX);
         self.by_key.range(range).map(|(_, session)| session)
     }
 
@@ -118,10 +118,11 @@ impl TopicSessions {
         let changes = Changes::apply(&mut self.sessions, outdated, current.collect());
         for change in changes.0.values() {
             if let Some(old) = &change.old {
-                self.by_key.remove(&(old.0.clone(), old.1.reference));
+                self.by_key
+                    .remove(&(old.0.clone(), old.1.reference.stored()));
             }
             if let Some(new) = &change.new {
-                (self.by_key).insert((new.0.clone(), new.1.reference), Arc::clone(new));
+                (self.by_key).insert((new.0.clone(), new.1.reference.stored()), Arc::clone(new));
             }
         }
         changes

@@ -14,9 +14,9 @@ use super::departures::{Ending, Location, Outcome};
 use crate::api::handle::{ClusterPresence, PendingWrite};
 use crate::format::dot::Owner;
 use crate::protocol::State;
-use crate::replica::presences::PresenceRef;
 use crate::replica::presences::keys::topic_key;
 use crate::replica::presences::login::{Login, SessionOptions};
+use crate::replica::presences::{PresenceRef, StoredRef};
 use crate::simulation::{RecordKind, record};
 use crate::types::args::Arg;
 use crate::types::disconnect_reason::Eviction;
@@ -27,7 +27,7 @@ use crate::types::error::{Error, Result};
 #[must_use = "the session leaves when this guard is dropped: keep it with `let _seat = ..`, as \
               `let _ = ..` drops it at once"]
 pub struct Tracked {
-    reference: PresenceRef,
+    reference: StoredRef,
     entry: Entry,
 }
 
@@ -104,7 +104,7 @@ impl Tracked {
     async fn confirm(
         presence: &ClusterPresence,
         hash_key: Bytes,
-        mut written: PendingWrite<(PresenceRef, Bytes)>,
+        mut written: PendingWrite<(StoredRef, Bytes)>,
     ) -> Result<Self> {
         let (reference, field) = (written.value.0, std::mem::take(&mut written.value.1));
         // From here on the guard removes the entry, also when the confirmation fails or the caller
@@ -122,7 +122,7 @@ impl Tracked {
     /// The guard of a seat whose session the core has written.
     pub(super) fn of_seat(
         presence: &ClusterPresence,
-        reference: PresenceRef,
+        reference: StoredRef,
         location: Location,
     ) -> Self {
         let entry = Entry::Replica(ReplicaEntry::new(presence, location, true));
@@ -130,7 +130,7 @@ impl Tracked {
     }
 
     #[doc(hidden)] // for the Redis backend
-    pub fn from_entry(reference: PresenceRef, entry: impl TrackedEntry + 'static) -> Self {
+    pub fn from_entry(reference: StoredRef, entry: impl TrackedEntry + 'static) -> Self {
         let entry = Entry::Backend(Box::new(entry));
         Self { reference, entry }
     }
@@ -184,7 +184,7 @@ impl Tracked {
 
     /// The identifier of this session in lists and diffs.
     pub fn reference(&self) -> PresenceRef {
-        self.reference
+        self.reference.into()
     }
 
     /// Replaces the session's metadata. Watchers of the topic get one diff with the old metadata in
@@ -269,7 +269,7 @@ impl ReplicaEntry {
         shared.loop_priority.call(|| shared.write(write))
     }
 
-    fn register(&mut self, reference: PresenceRef, linger: Duration) -> Result<()> {
+    fn register(&mut self, reference: StoredRef, linger: Duration) -> Result<()> {
         self.is_registered = true;
         let (location, lingering) = (&self.location, &self.presence.shared().lingering);
         self.write(|state, now| {
@@ -292,7 +292,7 @@ impl ReplicaEntry {
         }
     }
 
-    fn finish(&self, reference: PresenceRef, ending: Ending) -> Result<()> {
+    fn finish(&self, reference: StoredRef, ending: Ending) -> Result<()> {
         let lingering = &self.presence.shared().lingering;
         if self.is_finished.load(Ordering::Relaxed) && ending != Ending::Ended {
             return Ok(());
@@ -328,8 +328,9 @@ impl ReplicaEntry {
                 Ending::Kicked => "kicked",
                 Ending::Replaced => "replaced",
             },
-            // The kick itself has removed it.
+            // The node that gave the order has removed it.
             Outcome::Missing if ending == Ending::Kicked => "kicked",
+            Outcome::Missing if ending == Ending::Replaced => "replaced",
             Outcome::Missing => return Ok(()),
         };
         if self.is_recorded {
@@ -338,7 +339,7 @@ impl ReplicaEntry {
         Ok(())
     }
 
-    fn write_meta(&self, reference: PresenceRef, meta: &impl Arg) -> Result<PendingWrite<usize>> {
+    fn write_meta(&self, reference: StoredRef, meta: &impl Arg) -> Result<PendingWrite<usize>> {
         let written = self.presence.begin_state_write(|state, owner, now| {
             // This write would connect the session again.
             if self.is_finished.load(Ordering::Relaxed)
@@ -387,7 +388,7 @@ impl Drop for Tracked {
 impl fmt::Debug for Tracked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tracked")
-            .field("reference", &self.reference)
+            .field("reference", &self.reference())
             .finish_non_exhaustive()
     }
 }

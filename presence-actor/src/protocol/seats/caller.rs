@@ -17,7 +17,7 @@ use crate::format::seats::{
     ToLeader,
 };
 use crate::protocol::State;
-use crate::replica::presences::PresenceRef;
+use crate::replica::presences::StoredRef;
 use crate::replica::presences::keys::topic_key;
 use crate::replica::presences::login::{Login, LoginTime};
 use crate::types::error::{Error, Result};
@@ -40,7 +40,7 @@ pub(crate) struct SeatCall {
 }
 
 /// The session that was written, or `None` if the room is full.
-pub(crate) type SeatOutcome = Result<Option<PresenceRef>>;
+pub(crate) type SeatOutcome = Result<Option<StoredRef>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Caller {

@@ -10,7 +10,7 @@ use crate::collections::blob::Blob;
 use crate::collections::work;
 use crate::format::seats::{RequestKind, SeatRequest};
 use crate::protocol::State;
-use crate::replica::presences::PresenceRef;
+use crate::replica::presences::StoredRef;
 use crate::replica::presences::index::PresenceIndex;
 use crate::replica::presences::keys::{session_field, topic_key};
 
@@ -134,7 +134,7 @@ impl<'a> Decisions<'a> {
         state: &State,
         topic: &[u8],
         player: &[u8],
-        reference: PresenceRef,
+        reference: StoredRef,
     ) -> Option<Origin> {
         if self.census.is_counted(reference.origin()) {
             return Some(reference.origin());

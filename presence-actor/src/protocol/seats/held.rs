@@ -12,7 +12,7 @@ use headcount_cluster::WallMs;
 use crate::collections::blob::Blob;
 use crate::format::seats::{Holdings, RequestKind, SeatRequest};
 use crate::protocol::State;
-use crate::replica::presences::PresenceRef;
+use crate::replica::presences::StoredRef;
 use crate::replica::presences::keys::{KEY_PREFIX, parse_field, session_field, topic_key};
 use crate::replica::presences::login::LoginTime;
 use crate::replica::store::accounting::owner_index::PresenceLocation;
@@ -33,7 +33,7 @@ pub(super) struct HeldSeats {
 pub(crate) struct Seat {
     pub(crate) topic: Blob,
     pub(crate) player: Blob,
-    pub(crate) reference: PresenceRef,
+    pub(crate) reference: StoredRef,
     pub(super) limit: usize,
 }
 
@@ -86,7 +86,7 @@ impl HeldSeats {
         (self.by_player.range(first..).next()).is_some_and(|(it, ..)| it == topic)
     }
 
-    fn get(&self, reference: PresenceRef) -> Option<(LoginTime, &Seat)> {
+    fn get(&self, reference: StoredRef) -> Option<(LoginTime, &Seat)> {
         let time = reference.login()?.time;
         let seat = self.seats.get(&time)?;
         (seat.reference == reference).then_some((time, seat))
@@ -95,12 +95,12 @@ impl HeldSeats {
 
 impl State {
     /// Whether a session is a seat of this node that has not ended.
-    pub(crate) fn holds_seat(&self, reference: PresenceRef) -> bool {
+    pub(crate) fn holds_seat(&self, reference: StoredRef) -> bool {
         self.seats.held.get(reference).is_some()
     }
 
     /// Records that a session has ended, if it was a seat.
-    pub(crate) fn release_seat(&mut self, reference: PresenceRef) {
+    pub(crate) fn release_seat(&mut self, reference: StoredRef) {
         let held = &mut self.seats.held;
         if let Some((time, _)) = held.get(reference)
             && let Some(seat) = held.seats.remove(&time)

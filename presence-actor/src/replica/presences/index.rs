@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{self, Unbounded};
 
+use super::reference::StoredRef;
 use super::reservations::Reservations;
-use super::types::PresenceRef;
 use crate::collections::blob::Blob;
 use crate::collections::small_map::SmallMap;
 use crate::collections::work;
@@ -31,7 +31,7 @@ pub(crate) struct PresenceIndex {
 }
 
 /// A tracking key, and one of its sessions.
-type Session = (Blob, PresenceRef);
+type Session = (Blob, StoredRef);
 
 #[derive(Debug, Default)]
 pub(crate) struct Topic {
@@ -48,7 +48,7 @@ pub(crate) struct Occupancy {
 
 impl PresenceIndex {
     /// Adds a session. Returns whether it is new.
-    pub(crate) fn insert(&mut self, topic: &[u8], key: &[u8], reference: PresenceRef) -> bool {
+    pub(crate) fn insert(&mut self, topic: &[u8], key: &[u8], reference: StoredRef) -> bool {
         // Short blobs compare faster than slices.
         let entry = self.topics.entry(topic.into());
         let name = entry.key().clone();
@@ -70,7 +70,7 @@ impl PresenceIndex {
     }
 
     /// Removes a session. Returns whether it was listed.
-    pub(crate) fn remove(&mut self, topic: &[u8], key: &[u8], reference: PresenceRef) -> bool {
+    pub(crate) fn remove(&mut self, topic: &[u8], key: &[u8], reference: StoredRef) -> bool {
         let session = (Blob::from(key), reference);
         let name = Blob::from(topic);
         let Some(entry) = self.topics.get_mut(&name) else {
@@ -97,7 +97,7 @@ impl PresenceIndex {
     pub(crate) fn set_abandoned(
         &mut self,
         topic: &[u8],
-        (key, reference): (&[u8], PresenceRef),
+        (key, reference): (&[u8], StoredRef),
         is_abandoned: bool,
     ) {
         let session = || (topic.into(), (key.into(), reference));
@@ -108,9 +108,9 @@ impl PresenceIndex {
         }
     }
 
-    pub(crate) fn abandoned_sessions(&self, topic: &[u8], key: &[u8]) -> Vec<PresenceRef> {
+    pub(crate) fn abandoned_sessions(&self, topic: &[u8], key: &[u8]) -> Vec<StoredRef> {
         let bound = |reference| (Blob::from(topic), (Blob::from(key), reference));
-        let range = bound(PresenceRef::MIN)..=bound(PresenceRef::MAX);
+        let range = bound(StoredRef::MIN)..=bound(StoredRef::MAX);
         let sessions = work::counted(self.abandoned.range(range));
         sessions.map(|(_, (_, reference))| *reference).collect()
     }
@@ -171,7 +171,7 @@ impl PresenceIndex {
         topic: &[u8],
         first_key: &[u8],
     ) -> impl Iterator<Item = &Session> + use<'_> {
-        self.sessions_at(topic, &(first_key.into(), PresenceRef::MIN))
+        self.sessions_at(topic, &(first_key.into(), StoredRef::MIN))
     }
 
     /// A topic's sessions in the order of their keys and references, beginning at `first`.
@@ -222,7 +222,7 @@ impl Topic {
         &self,
         first_key: &[u8],
     ) -> impl Iterator<Item = &Session> + use<'_> {
-        let entries = (self.sessions).starting_at(&(first_key.into(), PresenceRef::MIN));
+        let entries = (self.sessions).starting_at(&(first_key.into(), StoredRef::MIN));
         entries.map(|(session, ())| session)
     }
 

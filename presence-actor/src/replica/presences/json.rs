@@ -10,18 +10,20 @@ use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::types::{PresenceRef, Presences, Present};
+use super::reference::{PresenceRef, StoredRef};
+use super::types::{Presences, Present};
 
 /// As its 32 hexadecimal digits.
 impl Serialize for PresenceRef {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&String::from_utf8_lossy(&self.digits()))
+        serializer.serialize_str(&String::from_utf8_lossy(&self.hashed().digits()))
     }
 }
 
 impl<'de> Deserialize<'de> for PresenceRef {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::parse(String::deserialize(deserializer)?.as_bytes())
+        StoredRef::parse(String::deserialize(deserializer)?.as_bytes())
+            .map(Self::from)
             .ok_or_else(|| D::Error::custom("a session's reference has 32 hexadecimal digits"))
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::types::PresenceRef;
+use super::reference::StoredRef;
 use crate::replica::checks::check_prefixed_topic;
 use crate::types::error::Result;
 use crate::types::limits::Limits;
@@ -18,7 +18,7 @@ pub fn topic_key(topic: &[u8]) -> Bytes {
 }
 
 /// The field of a session that is tracked under a key.
-pub fn session_field(reference: PresenceRef, key: &[u8]) -> Bytes {
+pub fn session_field(reference: StoredRef, key: &[u8]) -> Bytes {
     join(&reference.digits(), key)
 }
 
@@ -38,7 +38,7 @@ pub fn marks_key(topic: &[u8]) -> Bytes {
 
 /// The field of a player's offline mark. It has the form of a session's, so the same streams read it.
 pub fn mark_field(key: &[u8]) -> Bytes {
-    session_field(PresenceRef::MIN, key)
+    session_field(StoredRef::MIN, key)
 }
 
 /// A name for something in a key: the key's length, a colon, the key, and the rest.
@@ -54,15 +54,15 @@ pub fn split_names(joined: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// The key and the field of the presence that a client tracks under `key` and `id`.
 pub fn client_presence_location(topic: &[u8], key: &[u8], id: &[u8]) -> (Bytes, Bytes) {
-    let reference = PresenceRef::of_client(topic, key, id);
+    let reference = StoredRef::of_client(topic, key, id);
     (topic_key(topic), session_field(reference, key))
 }
 
 /// Splits a field into its session identifier and key. `None` if the field was not written by
 /// tracking.
-pub fn parse_field(field: &[u8]) -> Option<(PresenceRef, &[u8])> {
-    let (digits, key) = field.split_at_checked(PresenceRef::DIGITS)?;
-    Some((PresenceRef::parse(digits)?, key))
+pub fn parse_field(field: &[u8]) -> Option<(StoredRef, &[u8])> {
+    let (digits, key) = field.split_at_checked(StoredRef::DIGITS)?;
+    Some((StoredRef::parse(digits)?, key))
 }
 
 #[doc(hidden)]
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn topics_and_keys_may_contain_any_bytes_without_colliding() {
         assert_ne!(topic_key(b"a:b"), topic_key(b"a"));
-        let reference = PresenceRef::new(Origin(u64::MAX), 7);
+        let reference = StoredRef::new(Origin(u64::MAX), 7);
         for key in [
             &b""[..],
             b":",

@@ -5,22 +5,27 @@
 //!
 //! | bits | content |
 //! |---|---|
-//! | 63 and 62 | `01`. A Redis client's reference has bit 63 set, and no sequence number reaches bit 62. |
+//! | 63 and 62 | `01`. A Redis client's reference has bit 63 set, and no sequence number reaches bit 61. |
 //! | 61 to 12 | the [`LoginTime`] |
 //! | 11 to 2 | the reconnect window in seconds, or zero |
 //! | 1 | whether the session is away after a drop |
 //! | 0 | whether it writes offline marks |
+//!
+//! An exclusive login begins with `001` instead, and the time and the window follow one bit later. It is away
+//! after a drop if it has a window.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{Origin, WallMs};
 
-use super::types::PresenceRef;
+use super::keys::{join_names, split_names};
+use super::reference::StoredRef;
 use crate::format::dot::{MAX_WINDOW_SECONDS, Owner};
 
 const FORMAT_SHIFT: u32 = 62;
 const FORMAT: u64 = 0b01;
+const EXCLUSIVE_FORMAT_SHIFT: u32 = FORMAT_SHIFT - 1;
 const TIME_SHIFT: u32 = 12;
 const TIME_MASK: u64 = (1 << (FORMAT_SHIFT - TIME_SHIFT)) - 1;
 const WINDOW_SHIFT: u32 = 2;
@@ -53,6 +58,17 @@ pub struct KickOrder {
     pub reason: Bytes,
 }
 
+/// What ends one exclusive session on another node. It is stored under that session's reference.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReplacementOrder {
+    /// When it was given.
+    pub time: WallMs,
+    /// The session's roster.
+    pub topic: Bytes,
+    /// The session's player.
+    pub player: Bytes,
+}
+
 /// The options of a roster that other nodes must know.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SessionOptions {
@@ -62,27 +78,40 @@ pub struct SessionOptions {
     pub lingers: bool,
     /// Whether it writes offline marks.
     pub is_marked: bool,
+    /// Whether a later login of its player ends it.
+    pub is_exclusive: bool,
 }
 
 impl Login {
     /// The reference of this login's session on a node.
-    pub fn reference(self, origin: Origin) -> PresenceRef {
+    pub fn reference(self, origin: Origin) -> StoredRef {
         let Self { time, options } = self;
-        let bits = FORMAT << FORMAT_SHIFT
+        let head = FORMAT << FORMAT_SHIFT
             | (time.0 & TIME_MASK) << TIME_SHIFT
-            | (u64::from(options.window_seconds) & WINDOW_MASK) << WINDOW_SHIFT
-            | if options.lingers { LINGERS } else { 0 }
-            | if options.is_marked { IS_MARKED } else { 0 };
-        PresenceRef::new(origin, bits)
+            | (u64::from(options.window_seconds) & WINDOW_MASK) << WINDOW_SHIFT;
+        let head = if options.is_exclusive {
+            head >> 1
+        } else {
+            head | if options.lingers { LINGERS } else { 0 }
+        };
+        StoredRef::new(origin, head | if options.is_marked { IS_MARKED } else { 0 })
     }
 
     pub(super) fn from_bits(bits: u64) -> Option<Self> {
-        (bits >> FORMAT_SHIFT == FORMAT).then_some(Self {
-            time: LoginTime(bits >> TIME_SHIFT & TIME_MASK),
+        let is_exclusive = bits >> EXCLUSIVE_FORMAT_SHIFT == FORMAT;
+        let head = if is_exclusive { bits << 1 } else { bits };
+        let window_seconds = (head >> WINDOW_SHIFT & WINDOW_MASK) as u16;
+        (head >> FORMAT_SHIFT == FORMAT).then_some(Self {
+            time: LoginTime(head >> TIME_SHIFT & TIME_MASK),
             options: SessionOptions {
-                window_seconds: (bits >> WINDOW_SHIFT & WINDOW_MASK) as u16,
-                lingers: bits & LINGERS != 0,
+                window_seconds,
+                lingers: if is_exclusive {
+                    window_seconds > 0
+                } else {
+                    bits & LINGERS != 0
+                },
                 is_marked: bits & IS_MARKED != 0,
+                is_exclusive,
             },
         })
     }
@@ -125,12 +154,31 @@ impl KickOrder {
     }
 }
 
+impl ReplacementOrder {
+    /// Reads the stored value: the time in decimal milliseconds, a space, and both names joined.
+    pub fn parse(value: &Bytes) -> Option<Self> {
+        let mut parts = value.splitn(2, |byte| *byte == b' ');
+        let time = WallMs(str::from_utf8(parts.next()?).ok()?.parse().ok()?);
+        let (topic, player) = split_names(parts.next()?)?;
+        Some(Self {
+            time,
+            topic: value.slice_ref(topic),
+            player: value.slice_ref(player),
+        })
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let time = format!("{} ", self.time.0);
+        [time.as_bytes(), &join_names(&self.topic, &self.player)].concat()
+    }
+}
+
 impl SessionOptions {
     /// The longest time for which a session can be away.
     pub const MAX_WINDOW: Duration = Duration::from_secs(MAX_WINDOW_SECONDS as u64);
 
     /// The options in a reference. A session without a login has none.
-    pub fn of(reference: PresenceRef) -> Self {
+    pub fn of(reference: StoredRef) -> Self {
         reference.login().map_or_default(|it| it.options)
     }
 
@@ -152,11 +200,45 @@ mod tests {
                 window_seconds: 600,
                 lingers: true,
                 is_marked: true,
+                is_exclusive: false,
             },
         };
         let reference = login.reference(Origin(7));
         assert_eq!(reference.to_string(), "00000000000000075a2b3c4d5e600963");
         assert_eq!(reference.login(), Some(login));
+    }
+
+    #[test]
+    fn an_exclusive_reference_has_the_stored_layout() {
+        for (window_seconds, is_marked, digits) in [
+            (600, true, "2d159e26af3004b1"),
+            (0, true, "2d159e26af300001"),
+            (1, false, "2d159e26af300002"),
+        ] {
+            let login = Login {
+                time: LoginTime::at(WallMs(0x01a2_b3c4_d5e6)),
+                options: SessionOptions {
+                    window_seconds,
+                    lingers: window_seconds > 0,
+                    is_marked,
+                    is_exclusive: true,
+                },
+            };
+            let reference = login.reference(Origin(7));
+            assert_eq!(reference.to_string(), format!("0000000000000007{digits}"));
+            assert_eq!(reference.login(), Some(login));
+        }
+    }
+
+    #[test]
+    fn a_replacement_order_has_the_stored_format() {
+        let order = ReplacementOrder {
+            time: WallMs(7),
+            topic: "a b:".into(),
+            player: "1: c".into(),
+        };
+        assert_eq!(order.encode(), b"7 4:a b:1: c");
+        assert_eq!(ReplacementOrder::parse(&order.encode().into()), Some(order));
     }
 
     #[test]
@@ -173,11 +255,11 @@ mod tests {
 
     #[test]
     fn no_other_reference_has_a_login() {
-        for seq in [0, 1, 4095, (1 << 62) - 1] {
-            assert_eq!(PresenceRef::new(Origin(u64::MAX), seq).login(), None);
+        for seq in [0, 1, 4095, (1 << 61) - 1] {
+            assert_eq!(StoredRef::new(Origin(u64::MAX), seq).login(), None);
         }
         for id in 0..=u8::MAX {
-            assert_eq!(PresenceRef::of_client(b"t", b"k", &[id]).login(), None);
+            assert_eq!(StoredRef::of_client(b"t", b"k", &[id]).login(), None);
         }
     }
 }

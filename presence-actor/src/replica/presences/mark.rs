@@ -8,7 +8,7 @@ use bytes::Bytes;
 use headcount_cluster::WallMs;
 
 use super::login::SessionOptions;
-use super::types::PresenceRef;
+use super::reference::StoredRef;
 
 const END_PREFIX: &str = "end:1 ";
 
@@ -30,7 +30,7 @@ pub enum Cause {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Mark {
     /// This session was connected when the mark was written.
-    Login(PresenceRef),
+    Login(StoredRef),
     /// The player's last session is no longer connected.
     End(Departure),
 }
@@ -39,7 +39,7 @@ pub enum Mark {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct Departure {
-    pub reference: PresenceRef,
+    pub reference: StoredRef,
     /// When the session stopped being connected.
     pub since: WallMs,
     /// When it stops being listed.
@@ -64,7 +64,7 @@ impl Cause {
 impl Mark {
     /// A value in an unknown format reads as a login mark, so its player is still reported.
     pub fn parse(value: &Bytes) -> Self {
-        let login = || Self::Login(PresenceRef::parse(value).unwrap_or(PresenceRef::MIN));
+        let login = || Self::Login(StoredRef::parse(value).unwrap_or(StoredRef::MIN));
         Departure::parse(value).map_or_else(login, Self::End)
     }
 
@@ -80,8 +80,8 @@ impl Mark {
 impl Departure {
     /// That of a session that has vanished at `since` without replacing its login mark. Without a
     /// mark, there is no reference.
-    pub fn of_vanished(reference: Option<PresenceRef>, since: WallMs) -> Self {
-        let reference = reference.unwrap_or(PresenceRef::MIN);
+    pub fn of_vanished(reference: Option<StoredRef>, since: WallMs) -> Self {
+        let reference = reference.unwrap_or(StoredRef::MIN);
         Self {
             reference,
             since,
@@ -98,7 +98,7 @@ impl Departure {
     fn parse(value: &Bytes) -> Option<Self> {
         let rest = value.strip_prefix(END_PREFIX.as_bytes())?;
         let mut parts = rest.splitn(5, |byte| *byte == b' ');
-        let reference = PresenceRef::parse(parts.next()?)?;
+        let reference = StoredRef::parse(parts.next()?)?;
         let mut time = || Some(WallMs(str::from_utf8(parts.next()?).ok()?.parse().ok()?));
         let (since, end) = (time()?, time()?);
         let name = parts.next()?;
@@ -136,7 +136,7 @@ mod tests {
         let header = "end:1 00000000000000010000000000000002 3 4 server-gone";
         for (meta, rest) in [(None, ""), (Some(""), " "), (Some("a b\n"), " a b\n")] {
             let mark = Mark::End(Departure {
-                reference: PresenceRef::new(Origin(1), 2),
+                reference: StoredRef::new(Origin(1), 2),
                 since: WallMs(3),
                 end: WallMs(4),
                 cause: Cause::ServerGone,

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use headcount_cluster::NodeId;
 
 use super::keys::parse_field;
-use super::types::{PresenceRef, Presences, Present};
+use super::reference::StoredRef;
+use super::types::{Presences, Present};
 use crate::format::dot::OriginIx;
 
 /// Entries of tracked sessions.
@@ -42,7 +43,7 @@ pub(crate) struct SessionSource {
 struct CopiedSession<'a> {
     field: &'a [u8],
     key: &'a [u8],
-    reference: PresenceRef,
+    reference: StoredRef,
     node: Option<&'a NodeId>,
     meta: &'a [u8],
     is_away: bool,
@@ -135,7 +136,7 @@ pub fn presences_from_fields(fields: &[(Bytes, Bytes)]) -> Presences {
 impl CopiedSession<'_> {
     fn to_present(&self) -> Present {
         Present {
-            reference: self.reference,
+            reference: self.reference.into(),
             node: self.node.cloned(),
             meta: Bytes::copy_from_slice(self.meta),
             is_away: self.is_away,

@@ -1,95 +1,13 @@
 //! Public types for tracked sessions and their diffs.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use bytes::Bytes;
-use headcount_cluster::{NodeId, Origin};
+use headcount_cluster::NodeId;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::json;
-use super::login::Login;
-
-/// The identifier of a tracked session: unique in the cluster, and stable while the session is
-/// tracked. Identifiers sort by node, then by age, except those of Redis clients. A node's sessions in
-/// rosters sort after its others, and their identifiers contain the time of the login.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct PresenceRef(u128);
-
-impl PresenceRef {
-    /// The length of the text form.
-    #[doc(hidden)]
-    pub const DIGITS: usize = 32;
-
-    pub(crate) const MIN: Self = Self(0);
-    pub(crate) const MAX: Self = Self(u128::MAX);
-
-    /// The identifier of the session whose entry was first written by operation `seq` of `origin`.
-    #[doc(hidden)]
-    pub fn new(origin: Origin, seq: u64) -> Self {
-        Self(u128::from(origin.0) << 64 | u128::from(seq))
-    }
-
-    /// The origin under which a session of a node was first written.
-    #[doc(hidden)]
-    pub fn origin(self) -> Origin {
-        Origin((self.0 >> 64) as u64)
-    }
-
-    /// The login of a roster's session. `None` for other sessions, and for those of releases before
-    /// 0.1.9.
-    #[doc(hidden)]
-    pub fn login(self) -> Option<Login> {
-        Login::from_bits(self.0 as u64)
-    }
-
-    /// The identifier of a client's session. It depends only on what the client sends, so that any
-    /// node computes the same after a reconnect, and the hash must never change. No sequence number
-    /// has the highest bit set, so it differs from those of [`new`](Self::new).
-    pub(crate) fn of_client(topic: &[u8], key: &[u8], id: &[u8]) -> Self {
-        let high = xxh3_64_with_seed(key, xxh3_64(topic));
-        let low = xxh3_64_with_seed(id, high) | 1 << 63;
-        Self(u128::from(high) << 64 | u128::from(low))
-    }
-
-    /// Reads the text form.
-    #[doc(hidden)]
-    pub fn parse(digits: &[u8]) -> Option<Self> {
-        let text = std::str::from_utf8(digits)
-            .ok()
-            .filter(|text| text.len() == Self::DIGITS)?;
-        u128::from_str_radix(text, 16).ok().map(Self)
-    }
-
-    /// Its text form, without the cost of a formatter.
-    #[doc(hidden)]
-    pub fn digits(self) -> [u8; Self::DIGITS] {
-        const HEX: &[u8; 16] = b"0123456789abcdef";
-        let mut digits = [0; Self::DIGITS];
-        for (pair, byte) in digits
-            .as_chunks_mut()
-            .0
-            .iter_mut()
-            .zip(self.0.to_be_bytes())
-        {
-            *pair = [HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 0xf)]];
-        }
-        digits
-    }
-}
-
-impl fmt::Display for PresenceRef {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
-    }
-}
-
-impl fmt::Debug for PresenceRef {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "PresenceRef({self})")
-    }
-}
+use super::reference::{PresenceRef, StoredRef};
 
 /// A tracked session. In JSON: `{"meta":"level 7","reference":".."}`, without the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,9 +28,9 @@ pub struct Present {
 impl Present {
     /// A session of another backend.
     #[doc(hidden)]
-    pub fn of_backend(reference: PresenceRef, meta: Bytes, is_away: bool) -> Self {
+    pub fn of_backend(reference: StoredRef, meta: Bytes, is_away: bool) -> Self {
         Self {
-            reference,
+            reference: reference.into(),
             node: None,
             meta,
             is_away,
@@ -121,13 +39,13 @@ impl Present {
 
     /// Its position among its player's sessions.
     #[doc(hidden)]
-    pub fn rank(&self) -> (bool, PresenceRef) {
-        (self.is_away, self.reference)
+    pub fn rank(&self) -> (bool, StoredRef) {
+        (self.is_away, self.reference.stored())
     }
 }
 
-/// Sessions by the key they are tracked under: at least one for each key, in the order of their
-/// references. In a cluster, a roster's sessions that are away come last.
+/// Sessions by the key they are tracked under: at least one for each key, in the same order on every
+/// node. In a cluster, a roster's sessions that are away come last.
 pub type Presences = BTreeMap<Bytes, Vec<Present>>;
 
 /// The changes to a topic since the previous diff.

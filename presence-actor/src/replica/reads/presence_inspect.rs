@@ -10,7 +10,7 @@ use super::inspect::InspectLimits;
 use super::presence_queries::{PresenceQueries, concat};
 use crate::collections::blob::Blob;
 use crate::replica::Replica;
-use crate::replica::presences::PresenceRef;
+use crate::replica::presences::StoredRef;
 use crate::replica::presences::index::PresenceIndex;
 use crate::replica::presences::keys::{parse_field, session_field};
 
@@ -87,7 +87,7 @@ impl PresenceInspector<'_> {
     /// malformed, or if its key is truncated and its session cannot be found.
     pub fn page(&self, topic: &[u8], cursor: Option<&[u8]>) -> Option<SessionList> {
         let index = self.queries.index;
-        let (reference, key) = cursor.map_or(Some((PresenceRef::MIN, &[][..])), parse_field)?;
+        let (reference, key) = cursor.map_or(Some((StoredRef::MIN, &[][..])), parse_field)?;
         let first = if key.len() <= self.limits.bytes {
             (Blob::from(key), reference)
         } else {
@@ -111,7 +111,7 @@ impl PresenceInspector<'_> {
 
     fn list<'b>(
         &self,
-        listed: impl Iterator<Item = (&'b [u8], &'b (Blob, PresenceRef))>,
+        listed: impl Iterator<Item = (&'b [u8], &'b (Blob, StoredRef))>,
     ) -> SessionList {
         let mut list = SessionList::default();
         let mut key_bytes = 0;
@@ -129,7 +129,7 @@ impl PresenceInspector<'_> {
     }
 
     /// `None` for a session whose node is Down, until the sweep unlists it.
-    fn describe(&self, topic: &[u8], key: &[u8], reference: PresenceRef) -> Option<SessionInfo> {
+    fn describe(&self, topic: &[u8], key: &[u8], reference: StoredRef) -> Option<SessionInfo> {
         let replica = self.queries.replica;
         let authors = &*replica.origins;
         let fields = self.queries.fields_of(topic)?;

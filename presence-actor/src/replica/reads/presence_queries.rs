@@ -14,7 +14,7 @@ use crate::collections::blob::Blob;
 use crate::replica::Replica;
 use crate::replica::presences::index::{Occupancy, PresenceIndex};
 use crate::replica::presences::keys::{KEY_PREFIX, parse_field, session_field};
-use crate::replica::presences::{PresencePage, PresenceRef, Present};
+use crate::replica::presences::{PresencePage, Present, StoredRef};
 use crate::replica::store::accounting::index_memory::IndexMemory;
 use crate::replica::store::authors::OriginStatus;
 use crate::replica::store::key_state::Fields;
@@ -216,14 +216,14 @@ impl<'a> PresenceQueries<'a> {
     }
 
     /// A player's sessions that are away, and whose guards are gone.
-    pub(crate) fn abandoned_sessions(self, topic: &[u8], key: &[u8]) -> Vec<PresenceRef> {
+    pub(crate) fn abandoned_sessions(self, topic: &[u8], key: &[u8]) -> Vec<StoredRef> {
         self.index.abandoned_sessions(topic, key)
     }
 
     fn scan_for(self, fields: &Fields, key: &[u8]) -> Vec<Present> {
         let stored = fields.registers.iter();
         stored
-            .filter(|(field, _)| field.get(PresenceRef::DIGITS..) == Some(key))
+            .filter(|(field, _)| field.get(StoredRef::DIGITS..) == Some(key))
             .filter_map(|(field, it)| self.replica.read_session(parse_field(field)?.0, it))
             .collect()
     }
@@ -243,7 +243,7 @@ impl<'a> PresenceQueries<'a> {
     }
 
     /// `None` for a session whose node is Down, until the sweep unlists it.
-    fn read(self, fields: &Fields, key: &[u8], reference: PresenceRef) -> Option<Present> {
+    fn read(self, fields: &Fields, key: &[u8], reference: StoredRef) -> Option<Present> {
         let register = fields.registers.get(&concat(&reference.digits(), key))?;
         self.replica.read_session(reference, register)
     }

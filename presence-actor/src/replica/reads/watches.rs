@@ -10,7 +10,7 @@ use crate::format::dot::{OriginIx, Owner};
 use crate::pubsub::Mailbox;
 use crate::replica::Replica;
 use crate::replica::checks::check_count;
-use crate::replica::presences::PresenceRef;
+use crate::replica::presences::StoredRef;
 use crate::replica::store::authors::OriginStatus;
 use crate::replica::store::keyspace::Keyspace;
 use crate::replica::store::watching::before_image::BeforeImage;
@@ -120,7 +120,7 @@ impl Replica {
             .iter()
             .filter(|key| self.limits.check_key(key).is_err())
         {
-            (self.limits).check_value_bytes(PresenceRef::DIGITS + key.len())?;
+            (self.limits).check_value_bytes(StoredRef::DIGITS + key.len())?;
         }
         self.check_memory_limit()
     }

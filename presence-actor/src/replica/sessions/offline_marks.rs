@@ -9,7 +9,7 @@ use headcount_cluster::WallMs;
 
 use crate::format::dot::Owner;
 use crate::replica::Replica;
-use crate::replica::presences::PresenceRef;
+use crate::replica::presences::StoredRef;
 use crate::replica::presences::keys::{KEY_PREFIX, mark_field, marks_key, session_field};
 use crate::replica::presences::mark::{Departure, Mark};
 use crate::types::error::Result;
@@ -63,8 +63,8 @@ impl Replica {
         player: &[u8],
         mark: &Bytes,
         now: WallMs,
-    ) -> Option<PresenceRef> {
-        let session = PresenceRef::parse(mark)?;
+    ) -> Option<StoredRef> {
+        let session = StoredRef::parse(mark)?;
         let entry = self.visible_entry(topic_key, &session_field(session, player), now)?;
         (!self.origins.is_away(entry.origin, entry.owner)).then_some(session)
     }
@@ -74,7 +74,7 @@ impl Replica {
         &self,
         topic_key: &[u8],
         player: &[u8],
-        session: Option<PresenceRef>,
+        session: Option<StoredRef>,
         seen_at: WallMs,
     ) -> Departure {
         let mut departure = Departure::of_vanished(session, seen_at);

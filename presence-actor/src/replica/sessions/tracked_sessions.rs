@@ -12,10 +12,11 @@ use crate::replica::presences::Presences;
 use crate::replica::presences::keys::{parse_field, session_field};
 use crate::replica::presences::login::Login;
 use crate::replica::presences::mark::Mark;
-use crate::replica::presences::{PresenceRef, Present, SessionSource, TopicCopy};
+use crate::replica::presences::{Present, SessionSource, StoredRef, TopicCopy};
 use crate::replica::store::containers::register::Register;
 use crate::types::error::Result;
 use crate::types::reply::Type;
+use crate::types::reserved_keys::KICKS_KEY;
 
 impl Replica {
     /// Writes the entry of a new session. Returns its reference and its field.
@@ -26,9 +27,9 @@ impl Replica {
         key: &[u8],
         meta: &[u8],
         now: WallMs,
-    ) -> Result<(PresenceRef, Bytes)> {
+    ) -> Result<(StoredRef, Bytes)> {
         // The write consumes this sequence number, so the reference is unique.
-        let reference = PresenceRef::new(self.origin(), self.last_seq() + 1);
+        let reference = StoredRef::new(self.origin(), self.last_seq() + 1);
         self.limits.check_topic_key(topic_key)?;
         let field = session_field(reference, key);
         self.hset(owner, topic_key, &[&field, meta], now)?;
@@ -43,7 +44,7 @@ impl Replica {
         key: &[u8],
         meta: &[u8],
         now: WallMs,
-    ) -> Result<(PresenceRef, Bytes)> {
+    ) -> Result<(StoredRef, Bytes)> {
         self.limits.check_topic_key(topic_key)?;
         let reference = login.reference(self.origin());
         let field = session_field(reference, key);
@@ -79,7 +80,9 @@ impl Replica {
         };
         let mut copied = TopicCopy::with_capacity(hash.registers.len());
         for (field, register) in hash.registers.iter() {
-            if let Some((source, meta)) = self.visible_meta(register) {
+            if let Some((source, meta)) = self.visible_meta(register)
+                && !self.is_replaced(field)
+            {
                 copied.add(field, &meta.as_bytes(), source, || self.node_of(source));
             }
         }
@@ -101,7 +104,15 @@ impl Replica {
     pub(crate) fn visible_entry(&self, topic_key: &[u8], field: &[u8], now: WallMs) -> Option<Tag> {
         let register = self.fields(topic_key, now).ok()??.registers.get(field)?;
         let (tag, ..) = register.winner(&self.origins, |tag| self.origins.is_visible(tag))?;
-        Some(*tag)
+        (!self.is_replaced(field)).then_some(*tag)
+    }
+
+    /// Whether an order has replaced a session, given by its field or its digits. Its node may have written it
+    /// again before it knew that.
+    pub(crate) fn is_replaced(&self, field: &[u8]) -> bool {
+        let is_ordered = |digits| self.stored_field(KICKS_KEY, digits).is_some();
+        self.keyspace.ledger.has_kick_orders()
+            && field.get(..StoredRef::DIGITS).is_some_and(is_ordered)
     }
 
     fn read_presence(&self, field: &[u8], register: &Register) -> Option<(Bytes, Present)> {
@@ -112,12 +123,15 @@ impl Replica {
 
     pub(in crate::replica) fn read_session(
         &self,
-        reference: PresenceRef,
+        reference: StoredRef,
         register: &Register,
     ) -> Option<Present> {
+        if self.keyspace.ledger.has_kick_orders() && self.is_replaced(&reference.digits()) {
+            return None;
+        }
         let (source, meta) = self.visible_meta(register)?;
         Some(Present {
-            reference,
+            reference: reference.into(),
             node: self.node_of(source),
             meta: meta.to_bytes(),
             is_away: source.is_away,

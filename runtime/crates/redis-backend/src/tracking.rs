@@ -8,10 +8,10 @@ use bytes::Bytes;
 use headcount_cluster::{Origin, WallMs};
 use headcount_presence::api::presence::Result;
 use headcount_presence::api::track::{LocalHash, LocalTopic};
-use headcount_presence::internal::{Blob, Login, topic_key};
+use headcount_presence::internal::{Blob, Login, StoredRef, topic_key};
 use headcount_presence::{
-    Arg, CountUpdates, PresenceCount, PresenceDiffs, PresencePage, PresenceRef, Presences, Present,
-    Tracked, Tracking,
+    Arg, CountUpdates, PresenceCount, PresenceDiffs, PresencePage, Presences, Present, Tracked,
+    Tracking,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -35,10 +35,9 @@ impl RedisPresence {
         let request = SessionRequest {
             subject: Subject::new(&topic.arg_bytes(), &key.arg_bytes()),
             meta: Bytes::copy_from_slice(&meta.arg_bytes()),
-            is_exclusive: false,
             limit: None,
         };
-        let tracked = self.log_in(PresenceRef::new(Origin(backend.id), number), request);
+        let tracked = self.log_in(StoredRef::new(Origin(backend.id), number), request);
         Ok(tracked.await?.expect("it has no limit"))
     }
 
@@ -128,14 +127,13 @@ impl RedisPresence {
         &self,
         (topic, key): (&[u8], &[u8]),
         meta: Bytes,
-        (login, is_exclusive): (Login, bool),
+        login: Login,
         limit: Option<usize>,
     ) -> Result<Option<Tracked>> {
         let subject = Subject::new(topic, key);
         let request = SessionRequest {
             subject,
             meta,
-            is_exclusive,
             limit,
         };
         self.log_in(login.reference(Origin(self.backend().id)), request)

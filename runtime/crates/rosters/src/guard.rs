@@ -92,8 +92,8 @@ impl<M> Guard<M> {
     /// other nodes have removed it. Its seat is then free there. Like [`Tracked::end`], it skips a node
     /// that is overdue, where the seat counts as taken until that node catches up.
     ///
-    /// In a cluster, it spares the sessions of a server that is Down and not yet Gone, because their
-    /// guards may live. After a kick or a later login, it ends nothing.
+    /// In a cluster, it spares other devices' sessions on a server that is Down and not yet Gone, because
+    /// their guards may live. After a kick or a later login, it ends nothing.
     ///
     /// # Errors
     /// Those of [`Tracked::end`]. The session still ends, but its seat may count as taken for a while.

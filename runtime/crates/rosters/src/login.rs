@@ -34,6 +34,7 @@ impl Options {
             window_seconds: seconds as u16,
             lingers: seconds > 0,
             is_marked: self.reports_offline,
+            is_exclusive: self.is_exclusive,
         })
     }
 }
@@ -63,7 +64,6 @@ impl<M> Roster<M> {
         Visit {
             roster: self.name(),
             player,
-            is_exclusive: self.options.is_exclusive,
         }
     }
 
@@ -76,7 +76,8 @@ impl<M> Roster<M> {
     ) -> Result<Guard<M>> {
         let (roster, is_exclusive) = (&self.decoding.name, self.options.is_exclusive);
         if is_exclusive {
-            Box::pin(self.backend.precede_later_logins()).await;
+            let reference = tracked.reference().stored();
+            Box::pin(self.backend.order_login(self.visit(key), reference)).await?;
         }
         tracked.hand_over(self.options.window)?;
         if self.options.reports_offline {

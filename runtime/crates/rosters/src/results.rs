@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Session<M> {
-    /// The session's identifier. It does not tell which of two servers' sessions is newer.
+    /// The session's identifier. It reveals neither the session's server nor the time of its login.
     pub reference: PresenceRef,
     /// `None` if the stored value is not the JSON of an `M`, for example during a deploy. The player
     /// is listed and counted all the same.
@@ -101,7 +101,12 @@ impl<M: DeserializeOwned> Decoding<M> {
             away: session.is_away,
         };
         let mut decoded: Vec<_> = sessions.iter().map(decode).collect();
-        decoded.sort_by_key(|it| (it.away, Reverse(it.reference.login().map(|it| it.time))));
+        decoded.sort_by_key(|it| {
+            (
+                it.away,
+                Reverse(it.reference.stored().login().map(|it| it.time)),
+            )
+        });
         decoded
     }
 }

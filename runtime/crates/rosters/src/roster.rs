@@ -106,6 +106,7 @@ impl<M> Roster<M> {
 
     /// Allows each player one login: a session of this handle ends when its player has a later one on any
     /// server, which takes over its seat. Its guard's [`ended`](Guard::ended) then returns `Replaced`.
+    /// That also holds if its server has crashed or is cut off, and no server shows it again.
     ///
     /// Exactly one of several simultaneous logins remains, and the others return a guard that has ended or
     /// soon will. Both sides of a partition can have a login, until it heals.

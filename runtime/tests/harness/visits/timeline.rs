@@ -351,6 +351,11 @@ impl<'a> Timeline<'a> {
             let is_sure = |it: &f64| is_alive(*it) || !self.is_disturbed(kick.call.called, *it);
             end = known.filter(is_sure).map_or(end, |it| it.min(end));
         }
+        for other in self.possible_successors(session) {
+            let known = self.effective_by(other.server, other.login);
+            let is_sure = |it: &f64| self.is_surely_replaced(session, other, (logged_in, *it));
+            end = known.filter(is_sure).map_or(end, |it| it.min(end));
+        }
         let has_left =
             disconnect.filter(|_| session.stop.is_some() && is_alive(end) && self.window() > 0.0);
         for other in self.others(session) {
@@ -364,6 +369,31 @@ impl<'a> Timeline<'a> {
                 .map_or(end, |it| it.min(end));
         }
         end
+    }
+
+    /// Whether an exclusive login, which is `known` everywhere at some time, has ended a session for good. That
+    /// holds wherever the session's server is, and however soon the login itself ends.
+    fn is_surely_replaced(
+        &self,
+        session: &Session,
+        by: &Session,
+        (logged_in, known): (f64, f64),
+    ) -> bool {
+        let during_login = (by.login.called, by.login.last_moment());
+        let is_listed = logged_in <= by.login.called
+            && !self.may_be_hidden(session, by.server, during_login)
+            && !self.may_be_lost(session, during_login);
+        // Only its own server's memory outlasts a loss of the order.
+        let may_lose_order = self.is_disturbed(by.login.called, known)
+            && (self
+                .incidents(IncidentKind::Restore)
+                .any(|it| by.login.called <= it.to)
+                || self
+                    .history
+                    .losses
+                    .iter()
+                    .any(|it| by.login.called <= it.settled()));
+        !by.is_refused && is_listed && !may_lose_order
     }
 
     pub(super) fn may_list(&self, session: &Session, (from, to): (f64, f64)) -> bool {

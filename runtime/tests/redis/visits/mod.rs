@@ -127,6 +127,29 @@ async fn a_server_that_returns_takes_its_sessions_back_unless_they_were_dropped_
 
 #[macro_harness::needs_redis]
 #[tokio::test]
+async fn a_server_that_returns_does_not_restore_a_replaced_session_although_the_new_one_has_ended()
+{
+    let server = Server::start().await;
+    let proxy = Proxy::start(&server).await;
+    let (cut_off, sweeper) = (
+        start("cut-off", proxy.options()).await,
+        start_sweeper(&server).await,
+    );
+    let (here, there) = (table(&cut_off).exclusive(), table(&sweeper).exclusive());
+    let old = here.track("ann", &1).await.unwrap();
+    proxy.set_down(true);
+    server.expire_lease("cut-off").await;
+    until_away(&there, "ann", &[true]).await;
+    there.track("ann", &2).await.unwrap().end().await.unwrap();
+
+    proxy.set_down(false);
+    let reason = tokio::time::timeout(DEADLINE, old.ended()).await;
+    assert_eq!(reason, Ok(DisconnectReason::Replaced));
+    assert_eq!(there.count().await, Ok(0));
+}
+
+#[macro_harness::needs_redis]
+#[tokio::test]
 async fn a_logout_during_an_outage_is_reported_after_it() {
     let server = Server::start().await;
     let proxy = Proxy::start(&server).await;

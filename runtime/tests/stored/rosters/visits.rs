@@ -142,7 +142,8 @@ async fn check_away_sessions(node: &AnyNode) {
             .await
             .unwrap()
             .unwrap();
-        assert_eq!(session.reference.to_string(), text(&reference), "{player}");
+        let stored = serde_json::from_value(text(&reference).into()).unwrap();
+        assert_eq!(session.reference, stored, "{player}");
         assert_eq!(
             (session.away, &session.meta),
             (true, &Some(Player { level }))

@@ -100,7 +100,7 @@ impl Watcher {
             }
             let fields = present.iter().map(|((key, reference), meta)| {
                 (
-                    Bytes::from([reference.to_string().as_bytes(), key].concat()),
+                    Bytes::from([&reference.stored().digits()[..], key].concat()),
                     meta.clone(),
                 )
             });

@@ -29,6 +29,8 @@ const PERMANENT: [&str; 15] = [
     "sorted-sets:1",
 ];
 
+const ORDERS: &str = "headcount:kicks:1";
+
 pub(super) fn check(world: &mut World) {
     wait_until_empty(world, |world| {
         let servers = world.running();
@@ -54,6 +56,11 @@ fn extra_keys(world: &World, server: &str) -> BTreeSet<String> {
             if !is_permanent(&key) && presence.ttl(&entry.key).await == Ok(Ttl::Never) {
                 keys.insert(key.into_owned());
             }
+        }
+        // An order that names a replaced session expires after an hour, by its own time. Any other order is a leak.
+        let orders = presence.hgetall(ORDERS).await.unwrap();
+        if (orders.iter()).all(|(field, _)| field.iter().all(u8::is_ascii_hexdigit)) {
+            keys.remove(ORDERS);
         }
         keys
     })

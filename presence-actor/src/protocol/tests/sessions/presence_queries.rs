@@ -326,7 +326,7 @@ fn apply_diff(shown: &mut Presences, diff: Diff) {
     for (key, sessions) in diff.joins {
         let of_key = shown.entry(key).or_default();
         of_key.extend(sessions);
-        of_key.sort_by_key(|it| it.reference);
+        of_key.sort_by_key(|it| it.reference.stored());
     }
     shown.retain(|_, sessions| !sessions.is_empty());
     let after: BTreeSet<Bytes> = shown.keys().cloned().collect();

@@ -10,7 +10,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use crate::format::dot::Owner;
 use crate::protocol::seats::{SeatCall, SeatOutcome};
 use crate::protocol::tests::world::{World, member};
-use crate::replica::presences::PresenceRef;
+use crate::replica::presences::StoredRef;
 use crate::replica::presences::keys::{session_field, topic_key};
 use crate::replica::presences::login::{Login, LoginTime, SessionOptions};
 use crate::types::limits::Limits;
@@ -90,7 +90,7 @@ impl Table {
         }
     }
 
-    fn end(&mut self, node: usize, player: &[u8], reference: PresenceRef) {
+    fn end(&mut self, node: usize, player: &[u8], reference: StoredRef) {
         let (state, now) = (&mut self.world.nodes[node], self.world.now);
         let field = session_field(reference, player);
         (state.replica.hdel(&topic_key(ROOM), &[&field], now)).unwrap();

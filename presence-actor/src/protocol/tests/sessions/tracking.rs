@@ -18,12 +18,12 @@ use crate::api::track::{PresenceDiffs, Tracked, Tracking};
 use crate::format::dot::Owner;
 use crate::protocol::State;
 use crate::protocol::tests::world::{World, member};
-use crate::replica::presences::{Diff, PresenceRef, Presences, keys};
+use crate::replica::presences::{Diff, Presences, StoredRef, keys};
 use crate::types::ack::Ack;
 use crate::types::error::Error;
 use crate::types::limits::Limits;
 
-fn track(world: &mut World, node: usize, owner: Owner, key: &str, meta: &str) -> PresenceRef {
+fn track(world: &mut World, node: usize, owner: Owner, key: &str, meta: &str) -> StoredRef {
     let (presence_key, now) = (keys::topic_key(b"room"), world.now);
     let (reference, _) = world.nodes[node]
         .replica
@@ -143,7 +143,9 @@ fn the_sessions_of_a_node_leave_with_it_and_join_again_when_it_returns() {
         diff_text("bob: web@n1", "")
     );
     assert_eq!(
-        presences(&world, 0)[b"bob".as_slice()][0].reference,
+        presences(&world, 0)[b"bob".as_slice()][0]
+            .reference
+            .stored(),
         reference,
         "the session is the same"
     );

@@ -12,11 +12,11 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
+use headcount_presence::Error;
 use headcount_presence::internal::{
-    KickOrder, SessionOptions, marks_key, parse_field, split_names, topic_key,
+    KickOrder, SessionOptions, StoredRef, marks_key, parse_field, split_names, topic_key,
 };
 use headcount_presence::types::reserved_keys::KICKS_KEY;
-use headcount_presence::{Error, PresenceRef};
 use redis::{Cmd, Value};
 
 use super::keys::Subject;
@@ -35,7 +35,7 @@ const SESSIONS_PER_STEP: usize = 500;
 struct OldSession {
     key: Bytes,
     field: Bytes,
-    reference: PresenceRef,
+    reference: StoredRef,
     subject: Subject,
     /// In milliseconds, if it is away.
     deadline: Option<u64>,
@@ -168,10 +168,7 @@ impl Conversion<'_> {
             let time = reference.login().map_or(1, |it| it.time.wall().0 * 1_000);
             let window = SessionOptions::of(*reference).window().unwrap_or_default();
             let operation = Operation::new("convert", subject, Some(*reference));
-            let operation = operation
-                .arg(flags(*reference, false))
-                .arg(meta)
-                .number(time);
+            let operation = operation.arg(flags(*reference)).arg(meta).number(time);
             let operation = operation
                 .number(deadline.map(|ms| ms * 1_000))
                 .number(micros(window));

@@ -13,8 +13,7 @@
 //! | `state` | The epoch, when it settles, the latest version, and each process's write number. |
 
 use bytes::Bytes;
-use headcount_presence::PresenceRef;
-use headcount_presence::internal::{join_names, marks_key, split_names};
+use headcount_presence::internal::{StoredRef, join_names, marks_key, split_names};
 use headcount_presence::types::reserved_keys::{ROSTERS_PREFIX, ROSTERS_TOPIC_PREFIX};
 
 /// Counts are announced for the prefixes that end at so many of a name's first colons, as in `write.lua`.
@@ -148,9 +147,9 @@ pub(super) fn parse_process(digits: &[u8]) -> Option<u64> {
 }
 
 /// Splits a name that begins with a reference.
-pub(super) fn split_reference(name: &Bytes) -> Option<(PresenceRef, Bytes)> {
-    let (digits, rest) = name.split_at_checked(PresenceRef::DIGITS)?;
-    Some((PresenceRef::parse(digits)?, name.slice_ref(rest)))
+pub(super) fn split_reference(name: &Bytes) -> Option<(StoredRef, Bytes)> {
+    let (digits, rest) = name.split_at_checked(StoredRef::DIGITS)?;
+    Some((StoredRef::parse(digits)?, name.slice_ref(rest)))
 }
 
 #[cfg(test)]

@@ -15,9 +15,9 @@ use std::time::Duration;
 use futures::TryStreamExt as _;
 use futures::future::try_join_all;
 use headcount_cluster::platform::executor::{sleep, timeout_at};
-use headcount_presence::internal::SessionOptions;
+use headcount_presence::Result;
+use headcount_presence::internal::{SessionOptions, StoredRef};
 use headcount_presence::types::reserved_keys::FAILOVER_TOPIC;
-use headcount_presence::{PresenceRef, Result};
 use redis::Value;
 use tokio::time::Instant;
 
@@ -48,7 +48,7 @@ struct Maintenance {
     backend: Arc<Backend>,
     crash_detector: CrashDetector,
     /// The last session that was audited.
-    audited: Option<PresenceRef>,
+    audited: Option<StoredRef>,
     audit_at: Instant,
     /// When the processes are read again, if no event comes first.
     survey_at: Instant,
@@ -290,7 +290,7 @@ impl Maintenance {
         }
         let mut pages = pin!(reads::sessions_of_process(backend, process));
         while let Some(page) = self.checked(pages.try_next().await)? {
-            let sweep = |(reference, subject): &(PresenceRef, Subject)| {
+            let sweep = |(reference, subject): &(StoredRef, Subject)| {
                 let window = SessionOptions::of(*reference).window().unwrap_or_default();
                 Operation::new("sweep", subject, Some(*reference)).number(micros(window))
             };
@@ -316,7 +316,7 @@ impl Maintenance {
     /// Compares some of this process's sessions with Redis, and begins a new epoch if one is missing.
     async fn audit(&mut self) -> Result<()> {
         let backend = Arc::clone(&self.backend);
-        let references: Vec<PresenceRef> = {
+        let references: Vec<StoredRef> = {
             let outbox = backend.rosters.outbox.lock();
             outbox
                 .sessions
@@ -336,7 +336,7 @@ impl Maintenance {
             return Ok(());
         }
         // A session is lost only if the notices up to its second check change nothing of what is expected.
-        let expected = |it: &PresenceRef| backend.rosters.outbox.lock().check(*it, Instant::now());
+        let expected = |it: &StoredRef| backend.rosters.outbox.lock().check(*it, Instant::now());
         let before: BTreeMap<_, _> = missing.iter().map(|it| (*it, expected(it))).collect();
         let missing = self.find_missing(missing).await?;
         self.checked(backend.await_notifications().await)?;
@@ -346,7 +346,7 @@ impl Maintenance {
         Ok(())
     }
 
-    async fn find_missing(&self, references: Vec<PresenceRef>) -> Result<Vec<PresenceRef>> {
+    async fn find_missing(&self, references: Vec<StoredRef>) -> Result<Vec<StoredRef>> {
         let checks = references
             .iter()
             .map(|it| self.backend.rosters.write(Change::Check(*it)));
@@ -377,10 +377,14 @@ impl Maintenance {
                                 away.push(Operation::new(
                                     "expire",
                                     &subject,
-                                    Some(session.reference),
+                                    Some(session.reference.stored()),
                                 ));
-                            } else if !processes.contains_key(&session.reference.origin().0) {
-                                self.checked(self.adopt(session.reference, &subject).await)?;
+                            } else if !processes
+                                .contains_key(&session.reference.stored().origin().0)
+                            {
+                                self.checked(
+                                    self.adopt(session.reference.stored(), &subject).await,
+                                )?;
                             }
                         }
                     }
@@ -394,7 +398,7 @@ impl Maintenance {
     /// Registers the process of a session without a lease, so that it is swept unless it returns.
     async fn adopt(
         &self,
-        reference: PresenceRef,
+        reference: StoredRef,
         subject: &Subject,
     ) -> std::result::Result<(), RedisFault> {
         let (backend, process) = (&self.backend, reference.origin().0);

@@ -31,8 +31,9 @@ use bytes::Bytes;
 use futures::future::join_all;
 use headcount_cluster::platform::executor;
 use headcount_presence::api::track::Ending;
+use headcount_presence::internal::StoredRef;
 use headcount_presence::pubsub::SubscriptionKind;
-use headcount_presence::{Error, PresenceRef, Result};
+use headcount_presence::{Error, Result};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
@@ -150,7 +151,7 @@ pub(crate) async fn start(backend: &Arc<Backend>) -> Result<DropGuard> {
 /// a crash.
 pub(crate) async fn leave(backend: &Backend) {
     let rosters = &backend.rosters;
-    let references: Vec<PresenceRef> = rosters.outbox.lock().sessions.references().collect();
+    let references: Vec<StoredRef> = rosters.outbox.lock().sessions.references().collect();
     for reference in references {
         backend.finish_session(reference, Ending::NodeLeft, None);
     }
@@ -320,12 +321,7 @@ impl Backend {
     }
 
     /// Gives up a session, unless that has happened. A caller then gets the reply to its last write.
-    fn finish_session(
-        &self,
-        reference: PresenceRef,
-        ending: Ending,
-        caller: Option<outbox::Caller>,
-    ) {
+    fn finish_session(&self, reference: StoredRef, ending: Ending, caller: Option<outbox::Caller>) {
         let (rosters, since) = (&self.rosters, self.moment(call_order::called_at()));
         let mut outbox = rosters.outbox.lock();
         let Some(ended) = outbox.sessions.finish(reference, ending, since) else {

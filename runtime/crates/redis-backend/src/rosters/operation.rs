@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use headcount_presence::PresenceRef;
+use headcount_presence::internal::StoredRef;
 use redis::Value;
 
 use super::keys::{Keys, Subject};
@@ -29,7 +29,7 @@ use crate::scripts::ScriptCall;
 pub(super) struct Operation {
     action: &'static str,
     pub(super) subject: Subject,
-    reference: Option<PresenceRef>,
+    reference: Option<StoredRef>,
     args: Vec<Bytes>,
 }
 
@@ -78,7 +78,7 @@ impl Operation {
     pub(super) fn new(
         action: &'static str,
         subject: &Subject,
-        reference: Option<PresenceRef>,
+        reference: Option<StoredRef>,
     ) -> Self {
         Self {
             action,
@@ -118,7 +118,7 @@ pub(super) fn encode<'a>(
             call.add_key(keys.marks(roster));
             index.to_string()
         });
-        let reference = operation.reference.map(PresenceRef::digits);
+        let reference = operation.reference.map(StoredRef::digits);
         let reference = reference.as_ref().map_or(&[][..], |it| it);
         let head = [
             operation.action.as_bytes(),

@@ -7,7 +7,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_presence::{Error, PresenceRef};
+use headcount_presence::Error;
+use headcount_presence::internal::StoredRef;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -37,9 +38,9 @@ pub(super) struct Outbox {
     pub(super) settles_at: Option<Instant>,
     /// Removals of what old data has brought back, and orders that it lacks. They precede `restores`.
     pub(super) cleanups: VecDeque<Operation>,
-    restores: VecDeque<PresenceRef>,
+    restores: VecDeque<StoredRef>,
     /// The sessions whose last write Redis has refused, and when they are tried again.
-    refused: BTreeSet<PresenceRef>,
+    refused: BTreeSet<StoredRef>,
     retry: Option<(Instant, ReconnectBackoff)>,
     /// The orders that this process has given, each with the end of its lifetime.
     orders: Vec<(Instant, Operation)>,
@@ -62,17 +63,17 @@ pub(super) type Caller = oneshot::Sender<Result<Option<Reply>, Error>>;
 
 #[derive(Debug)]
 pub(super) enum Change {
-    Login(PresenceRef),
-    Seat(PresenceRef),
+    Login(StoredRef),
+    Seat(StoredRef),
     /// A caller's update, which is not repeated.
-    Update(PresenceRef),
-    SetMeta(PresenceRef),
-    Synchronize(PresenceRef),
-    Check(PresenceRef),
+    Update(StoredRef),
+    SetMeta(StoredRef),
+    Synchronize(StoredRef),
+    Check(StoredRef),
     /// With its reason.
     Kick(Subject, Bytes),
     /// With a reference, it applies only if that session is away.
-    Quit(Subject, Option<PresenceRef>),
+    Quit(Subject, Option<StoredRef>),
     /// It is tried once.
     Once(Operation),
     /// It is repeated until Redis has answered it.
@@ -163,7 +164,7 @@ impl Outbox {
     }
 
     /// The operation that compares a session with Redis, unless that is known to differ.
-    pub(super) fn check(&self, reference: PresenceRef, now: Instant) -> Option<Operation> {
+    pub(super) fn check(&self, reference: StoredRef, now: Instant) -> Option<Operation> {
         (self.sessions.check(reference, now)).filter(|_| self.is_repaired())
     }
 
@@ -378,7 +379,7 @@ pub(super) fn is_stale(fault: &RedisFault) -> bool {
 fn order(
     action: &'static str,
     subject: &Subject,
-    dropped: Option<PresenceRef>,
+    dropped: Option<StoredRef>,
     time: Option<u64>,
 ) -> Operation {
     Operation::new(action, subject, dropped).number(time)

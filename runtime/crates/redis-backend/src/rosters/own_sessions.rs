@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_presence::api::track::Ending;
-use headcount_presence::internal::{Cause, Eviction, SessionOptions};
-use headcount_presence::{DisconnectReason, Error, PresenceRef, Result};
+use headcount_presence::internal::{Cause, Eviction, SessionOptions, StoredRef};
+use headcount_presence::{DisconnectReason, Error, Result};
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
@@ -28,8 +28,8 @@ const KICKED: &[u8] = b"kicked";
 #[derive(Debug, Default)]
 pub(super) struct OwnSessions {
     /// References are in the order of their logins, which is also that of a restore.
-    sessions: BTreeMap<PresenceRef, Session>,
-    deadlines: BTreeSet<(Instant, PresenceRef)>,
+    sessions: BTreeMap<StoredRef, Session>,
+    deadlines: BTreeSet<(Instant, StoredRef)>,
 }
 
 /// What a login asks for.
@@ -37,7 +37,6 @@ pub(super) struct OwnSessions {
 pub(crate) struct SessionRequest {
     pub(crate) subject: Subject,
     pub(crate) meta: Bytes,
-    pub(crate) is_exclusive: bool,
     /// The number of players above which it gets no seat.
     pub(crate) limit: Option<usize>,
 }
@@ -106,7 +105,7 @@ pub(super) struct Ended {
 impl OwnSessions {
     pub(super) fn add(
         &mut self,
-        reference: PresenceRef,
+        reference: StoredRef,
         request: SessionRequest,
     ) -> Arc<SetOnce<Eviction>> {
         let eviction = Arc::new(SetOnce::new());
@@ -123,11 +122,11 @@ impl OwnSessions {
         eviction
     }
 
-    pub(super) fn contains(&self, reference: PresenceRef) -> bool {
+    pub(super) fn contains(&self, reference: StoredRef) -> bool {
         self.sessions.contains_key(&reference)
     }
 
-    pub(super) fn references(&self) -> impl Iterator<Item = PresenceRef> {
+    pub(super) fn references(&self) -> impl Iterator<Item = StoredRef> {
         self.sessions.keys().copied()
     }
 
@@ -138,7 +137,7 @@ impl OwnSessions {
             .count()
     }
 
-    pub(super) fn is_connected(&self, reference: PresenceRef) -> bool {
+    pub(super) fn is_connected(&self, reference: StoredRef) -> bool {
         self.sessions
             .get(&reference)
             .is_some_and(|it| it.departure.is_none())
@@ -150,7 +149,7 @@ impl OwnSessions {
         (self.sessions.values()).all(|it| it.departure.as_ref().is_some_and(is_stored))
     }
 
-    fn connected(&mut self, reference: PresenceRef) -> Result<&mut Session> {
+    fn connected(&mut self, reference: StoredRef) -> Result<&mut Session> {
         let session = self.sessions.get_mut(&reference);
         session
             .filter(|it| it.departure.is_none())
@@ -160,7 +159,7 @@ impl OwnSessions {
     /// Returns the operation that ends its player's sessions that are away, if there are any.
     pub(super) fn hand_over(
         &mut self,
-        reference: PresenceRef,
+        reference: StoredRef,
         window: Duration,
     ) -> Option<Operation> {
         let session = self.connected(reference).ok()?;
@@ -177,7 +176,7 @@ impl OwnSessions {
     }
 
     /// Returns the previous metadata.
-    pub(super) fn replace_meta(&mut self, reference: PresenceRef, meta: Bytes) -> Result<Bytes> {
+    pub(super) fn replace_meta(&mut self, reference: StoredRef, meta: Bytes) -> Result<Bytes> {
         Ok(std::mem::replace(
             &mut self.connected(reference)?.request.meta,
             meta,
@@ -185,7 +184,7 @@ impl OwnSessions {
     }
 
     /// Undoes an update that has failed, unless a later one has replaced it.
-    pub(super) fn revert_meta(&mut self, reference: PresenceRef, failed: &Bytes, previous: Bytes) {
+    pub(super) fn revert_meta(&mut self, reference: StoredRef, failed: &Bytes, previous: Bytes) {
         if let Some(session) = self
             .sessions
             .get_mut(&reference)
@@ -196,14 +195,14 @@ impl OwnSessions {
     }
 
     /// Returns whether no update that will send the latest metadata was queued yet.
-    pub(super) fn queue_meta(&mut self, reference: PresenceRef) -> bool {
+    pub(super) fn queue_meta(&mut self, reference: StoredRef) -> bool {
         (self.connected(reference)).is_ok_and(|it| !std::mem::replace(&mut it.is_meta_queued, true))
     }
 
     /// Gives up a session. `None` if nothing must be written, because it has ended or was never sent.
     pub(super) fn finish(
         &mut self,
-        reference: PresenceRef,
+        reference: StoredRef,
         ending: Ending,
         since: Moment,
     ) -> Option<Ended> {
@@ -236,13 +235,13 @@ impl OwnSessions {
     }
 
     /// Ends a window that is over. That session must then be written.
-    pub(super) fn pop_expired(&mut self, now: Instant) -> Option<PresenceRef> {
+    pub(super) fn pop_expired(&mut self, now: Instant) -> Option<StoredRef> {
         let (_, reference) = *self.deadlines.first().filter(|(at, _)| *at <= now)?;
         self.end_window(reference);
         Some(reference)
     }
 
-    fn end_window(&mut self, reference: PresenceRef) {
+    fn end_window(&mut self, reference: StoredRef) {
         let departure = self
             .sessions
             .get_mut(&reference)
@@ -265,14 +264,14 @@ impl OwnSessions {
 
 /// The operations. Each is `None` if the session no longer needs it.
 impl OwnSessions {
-    pub(super) fn login(&mut self, reference: PresenceRef) -> Option<Operation> {
+    pub(super) fn login(&mut self, reference: StoredRef) -> Option<Operation> {
         let session = self.connected(reference).ok()?;
         session.login = LoginState::Sent;
         Some(session.operation("login", reference))
     }
 
     /// It is also sent after the session's end, if that is still behind it in the queue.
-    pub(super) fn update(&mut self, reference: PresenceRef) -> Option<Operation> {
+    pub(super) fn update(&mut self, reference: StoredRef) -> Option<Operation> {
         let session = self.sessions.get_mut(&reference)?;
         session.is_meta_queued = false;
         let is_current =
@@ -282,11 +281,7 @@ impl OwnSessions {
     }
 
     /// The operation that makes Redis agree with a session's state.
-    pub(super) fn synchronize(
-        &mut self,
-        reference: PresenceRef,
-        now: Instant,
-    ) -> Option<Operation> {
+    pub(super) fn synchronize(&mut self, reference: StoredRef, now: Instant) -> Option<Operation> {
         let session = self.sessions.get_mut(&reference)?;
         let time = session.login_time();
         let Some(departure) = &mut session.departure else {
@@ -322,7 +317,7 @@ impl OwnSessions {
     }
 
     /// Compares a session with Redis, unless a write of it is pending.
-    pub(super) fn check(&self, reference: PresenceRef, now: Instant) -> Option<Operation> {
+    pub(super) fn check(&self, reference: StoredRef, now: Instant) -> Option<Operation> {
         let session = self.sessions.get(&reference).filter(|it| !it.is_lost)?;
         session.login_time()?;
         let (state, has_mark) = match &session.departure {
@@ -339,7 +334,7 @@ impl OwnSessions {
     }
 
     /// The sessions that follow a reference.
-    pub(super) fn after(&self, cursor: Option<PresenceRef>) -> impl Iterator<Item = PresenceRef> {
+    pub(super) fn after(&self, cursor: Option<StoredRef>) -> impl Iterator<Item = StoredRef> {
         let range = (cursor.map_or(Unbounded, Excluded), Unbounded);
         self.sessions.range(range).map(|(reference, _)| *reference)
     }
@@ -347,7 +342,7 @@ impl OwnSessions {
 
 /// What Redis reports.
 impl OwnSessions {
-    pub(super) fn handle_login(&mut self, reference: PresenceRef, reply: &Reply) {
+    pub(super) fn handle_login(&mut self, reference: StoredRef, reply: &Reply) {
         let Some(session) = self.sessions.get_mut(&reference) else {
             return;
         };
@@ -373,7 +368,7 @@ impl OwnSessions {
     /// must be synchronized.
     pub(super) fn handle_restore(
         &mut self,
-        reference: PresenceRef,
+        reference: StoredRef,
         outcome: Outcome,
         now: Moment,
     ) -> bool {
@@ -392,7 +387,7 @@ impl OwnSessions {
     }
 
     /// The number of the reply tells whether the session is away, and whether it has the mark.
-    pub(super) fn handle_departure(&mut self, reference: PresenceRef, reply: &Reply) {
+    pub(super) fn handle_departure(&mut self, reference: StoredRef, reply: &Reply) {
         let (is_away, has_mark) = (reply.number & 1 != 0, reply.number & 2 != 0);
         if !is_away {
             self.end_window(reference);
@@ -409,7 +404,7 @@ impl OwnSessions {
     }
 
     /// The departure that was in flight may have had no effect.
-    pub(super) fn handle_failure(&mut self, reference: PresenceRef) {
+    pub(super) fn handle_failure(&mut self, reference: StoredRef) {
         let session = self.sessions.get_mut(&reference);
         let departure = session.and_then(|it| it.departure.as_mut());
         if let Some(departure) = departure.filter(|it| it.progress == Progress::Sent) {
@@ -419,7 +414,7 @@ impl OwnSessions {
 
     /// Handles a message about what another operation has done to a session. Returns that session if it
     /// must be synchronized.
-    pub(super) fn handle_notice(&mut self, notice: &Bytes, now: Moment) -> Option<PresenceRef> {
+    pub(super) fn handle_notice(&mut self, notice: &Bytes, now: Moment) -> Option<StoredRef> {
         let (reference, what) = split_reference(notice)?;
         let (what, kick_reason) = what
             .strip_prefix(KICKED)
@@ -453,7 +448,7 @@ impl OwnSessions {
     }
 
     /// Whoever has ended the session has written its mark, unless Redis has lost that since.
-    fn evict(&mut self, reference: PresenceRef, eviction: Eviction, since: Moment) -> bool {
+    fn evict(&mut self, reference: StoredRef, eviction: Eviction, since: Moment) -> bool {
         let Ok(session) = self.connected(reference) else {
             return false;
         };
@@ -485,26 +480,23 @@ impl Session {
     }
 
     /// An operation with the arguments that describe the session.
-    fn operation(&self, action: &'static str, reference: PresenceRef) -> Operation {
+    fn operation(&self, action: &'static str, reference: StoredRef) -> Operation {
         let SessionRequest {
             subject,
             meta,
-            is_exclusive,
             limit,
         } = &self.request;
         let operation = Operation::new(action, subject, Some(reference));
-        let operation = operation
-            .arg(flags(reference, *is_exclusive))
-            .arg(meta.clone());
+        let operation = operation.arg(flags(reference)).arg(meta.clone());
         operation.number(limit.map(|it| it as u64))
     }
 }
 
 /// A session's flags, as `write.lua` explains them.
-pub(super) fn flags(reference: PresenceRef, is_exclusive: bool) -> String {
+pub(super) fn flags(reference: StoredRef) -> String {
     let options = SessionOptions::of(reference);
     let all = [
-        (is_exclusive, 'X'),
+        (options.is_exclusive, 'X'),
         (options.lingers, 'W'),
         (options.is_marked, 'M'),
     ];

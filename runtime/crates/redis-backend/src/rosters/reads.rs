@@ -6,7 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::Stream;
 use headcount_cluster::platform::executor::{sleep, timeout_at};
-use headcount_presence::{PresenceRef, Present};
+use headcount_presence::Present;
+use headcount_presence::internal::StoredRef;
 use redis::Value;
 use tokio::time::Instant;
 
@@ -242,11 +243,11 @@ impl Backend {
 pub(super) fn sessions_of_process(
     backend: &Backend,
     process: u64,
-) -> impl Stream<Item = Result<Vec<(PresenceRef, Subject)>>> {
+) -> impl Stream<Item = Result<Vec<(StoredRef, Subject)>>> {
     use futures::TryStreamExt as _;
 
     let parse = |(reference, subject): &(Bytes, Bytes)| {
-        PresenceRef::parse(reference).zip(Subject::parse(subject))
+        StoredRef::parse(reference).zip(Subject::parse(subject))
     };
     scan(backend, backend.rosters.keys.index(process))
         .map_ok(move |page| page.iter().filter_map(parse).collect())

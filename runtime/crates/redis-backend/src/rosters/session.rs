@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use headcount_presence::api::track::{Ending, TrackedEntry};
-use headcount_presence::internal::{Eviction, Mark, session_field, topic_key};
+use headcount_presence::internal::{Eviction, Mark, StoredRef, session_field, topic_key};
 use headcount_presence::{Error, PresenceRef, Result, Tracked};
 use tokio::sync::{SetOnce, oneshot};
 
@@ -22,7 +22,7 @@ use crate::presence::RedisPresence;
 struct RedisEntry {
     /// As in a cluster, a guard keeps its handle's session open.
     handle: RedisPresence,
-    reference: PresenceRef,
+    reference: StoredRef,
     player: Bytes,
     eviction: Arc<SetOnce<Eviction>>,
 }
@@ -31,7 +31,7 @@ impl RedisPresence {
     /// Writes a session. `None` if it gets no seat.
     pub(crate) async fn log_in(
         &self,
-        reference: PresenceRef,
+        reference: StoredRef,
         request: SessionRequest,
     ) -> Result<Option<Tracked>> {
         let backend = self.begin_write()?;
@@ -64,7 +64,7 @@ impl RedisPresence {
     }
 
     /// Applies the limits of a cluster, where a session is a field.
-    fn check_session(&self, reference: PresenceRef, player: &[u8], meta: &[u8]) -> Result<()> {
+    fn check_session(&self, reference: StoredRef, player: &[u8], meta: &[u8]) -> Result<()> {
         let field = session_field(reference, player);
         self.backend().limits.check_values("hset", &[&field, meta])
     }
@@ -107,7 +107,7 @@ impl RedisPresence {
 
     /// If a session that was dropped is still away, it ends with its player's other such sessions.
     pub fn end_dropped_session(&self, topic: &[u8], player: &[u8], reference: PresenceRef) {
-        let change = Change::Quit(Subject::new(topic, player), Some(reference));
+        let change = Change::Quit(Subject::new(topic, player), Some(reference.stored()));
         self.backend().rosters.write_in_background(change);
     }
 

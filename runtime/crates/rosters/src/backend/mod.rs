@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
-use headcount_presence::internal::{Blob, Login, Mark, SessionOptions};
+use headcount_presence::internal::{Blob, Login, Mark, SessionOptions, StoredRef};
 use headcount_presence::{ClusterPresence, Presence, Present, Result, Tracked};
 
 use self::cluster::ClusterBackend;
@@ -29,7 +29,6 @@ use crate::tasks::Tasks;
 pub(crate) struct Visit<'a> {
     pub(crate) roster: &'a str,
     pub(crate) player: &'a str,
-    pub(crate) is_exclusive: bool,
 }
 
 /// Defines the trait, and the same methods on [`Backend`]. The futures for Redis and for simulations are
@@ -72,8 +71,8 @@ backend! {
         fn track(visit: Visit<'_>, meta: &[u8], options: SessionOptions) -> Result<(Login, Tracked)>;
         /// The same, unless the roster has `limit` other players.
         fn take_seat(visit: Visit<'_>, meta: Bytes, options: SessionOptions, limit: usize) -> Result<Option<(Login, Tracked)>>;
-        /// Waits until a login that starts afterwards on any server would replace the earlier ones.
-        fn precede_later_logins() -> ();
+        /// Makes an exclusive login replace the earlier ones, and waits until a later one would replace it.
+        fn order_login(visit: Visit<'_>, reference: StoredRef) -> Result<()>;
         fn update(connection: &Connection, meta: &[u8]) -> Result<()>;
         fn end(connection: &Connection) -> Result<()>;
         /// Returns the number of sessions that it has ended.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
-use headcount_presence::internal::{Blob, Login, Mark, SessionOptions};
+use headcount_presence::internal::{Blob, Login, Mark, SessionOptions, StoredRef};
 use headcount_presence::{ClusterPresence, Present, Result, Tracked};
 use headcount_redis::RedisPresence;
 
@@ -37,9 +37,7 @@ impl RedisBackend {
         let time = self.clock.next_time(self.presence.now(), None);
         let login = Login { time, options };
         let names = (visit.roster.as_bytes(), visit.player.as_bytes());
-        let tracked = self
-            .presence
-            .track_login(names, meta, (login, visit.is_exclusive), limit);
+        let tracked = self.presence.track_login(names, meta, login, limit);
         Ok(tracked.await?.map(|it| (login, it)))
     }
 }
@@ -65,7 +63,9 @@ impl RosterBackend for Arc<RedisBackend> {
         self.log_in(visit, meta, options, Some(limit)).await
     }
 
-    async fn precede_later_logins(&self) {}
+    async fn order_login(&self, _: Visit<'_>, _: StoredRef) -> Result<()> {
+        Ok(())
+    }
 
     async fn update(&self, connection: &Connection, meta: &[u8]) -> Result<()> {
         connection.tracked.update(meta).await

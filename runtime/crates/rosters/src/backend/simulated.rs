@@ -6,7 +6,7 @@ use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::api::simulated_call::{SimulatedCall, fail_in_outage};
 use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
-use headcount_presence::internal::{Blob, Login, Mark, SessionOptions};
+use headcount_presence::internal::{Blob, Login, Mark, SessionOptions, StoredRef};
 use headcount_presence::{ClusterPresence, Present, Result, Tracked};
 
 use super::cluster::ClusterBackend;
@@ -68,8 +68,8 @@ impl RosterBackend for SimulatedBackend {
         Ok(seat.map(|tracked| (login, tracked)))
     }
 
-    async fn precede_later_logins(&self) {
-        self.backend.precede_later_logins().await;
+    async fn order_login(&self, visit: Visit<'_>, reference: StoredRef) -> Result<()> {
+        self.backend.order_login(visit, reference).await
     }
 
     async fn update(&self, connection: &Connection, meta: &[u8]) -> Result<()> {

@@ -7,13 +7,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
-use headcount_presence::PresenceRef;
 use headcount_presence::api::track::{MarkedPlayer, MarkedRoster};
-use headcount_presence::internal::{Departure, Mark};
+use headcount_presence::internal::{Departure, Mark, StoredRef};
 
 /// For each listed player with an end mark, another session that is connected or has lost its server.
 #[derive(Default)]
-pub(super) struct RemainingSessions(BTreeMap<Bytes, PresenceRef>);
+pub(super) struct RemainingSessions(BTreeMap<Bytes, StoredRef>);
 
 impl RemainingSessions {
     /// Records a player's state. If they have become absent because that session's server was lost after the

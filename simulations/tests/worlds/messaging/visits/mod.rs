@@ -3,6 +3,7 @@
 mod checker;
 mod crowds;
 mod losses;
+mod replacements;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

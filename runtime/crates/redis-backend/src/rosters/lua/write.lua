@@ -183,7 +183,12 @@ function actions.depart(reference, flags, meta, limit, time, mode, at, elapsed, 
   return DONE, (stays and 1 or 0) + (has(flags, 'M') and select(2, read_mark()) == reference and 2 or 0)
 end
 
+-- The guard of a session that was swept may live, and must not restore it.
 function actions.supersede()
+  for _, it in ipairs(sessions) do
+    local may_live = it.till > 0 and has(it.flags, 'X') and (call('HGET', PROCESSES, sub(it.reference, 1, 16)) or '') == ''
+    if may_live then store_order(ORDERS, 'x', it.time + 1) end
+  end
   end_away_before(ALL)
   return DONE
 end

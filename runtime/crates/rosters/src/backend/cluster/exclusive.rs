@@ -1,21 +1,24 @@
 //! Exclusive logins: a guard ends when its player has a later session on any server.
 //!
 //! All servers order sessions by login time and then by reference, so they agree on the one that remains
-//! without an atomic command, also after a partition. Each ends only its own guards.
+//! without an atomic command, also after a partition. Each ends its own guards. A login also ends the earlier
+//! ones that it lists, because their server may be lost, or may never see that login.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headcount_cluster::WallMs;
 use headcount_cluster::platform::executor::timeout_at;
 use headcount_presence::api::track::{FieldWatch, LocalTopic};
-use headcount_presence::internal::parse_field;
+use headcount_presence::internal::{LoginTime, SessionOptions, StoredRef, parse_field};
 use headcount_presence::{DisconnectReason, Result};
 use parking_lot::Mutex;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::ClusterBackend;
+use crate::backend::Visit;
 use crate::login_clock::plausible;
 
 /// How often a roster's task checks whether it is still needed. A new one would scan the roster.
@@ -26,6 +29,28 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct ExclusiveRosters(Mutex<BTreeMap<Arc<str>, usize>>);
 
 impl ClusterBackend {
+    /// Gives an order for each exclusive session that precedes a login, and that another node has written.
+    pub(super) fn replace_on_other_nodes(
+        self: &Arc<Self>,
+        visit: Visit<'_>,
+        login: StoredRef,
+    ) -> Result<()> {
+        let (roster, player) = (visit.roster.as_bytes(), visit.player.as_bytes());
+        let now = self.presence.shared().now();
+        for session in self.topic(visit.roster).sessions_of(player) {
+            let other = session.reference.stored();
+            if other.origin() != login.origin()
+                && SessionOptions::of(other).is_exclusive
+                && rank(other, now) < rank(login, now)
+            {
+                // Some node must remove the order when it has expired.
+                self.follow_kicks();
+                self.presence.replace_session(roster, player, other)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Counts a new exclusive guard, which must be in `guards`.
     pub(super) fn add_exclusive(self: &Arc<Self>, roster: &Arc<str>, player: &[u8]) {
         let mut rosters = self.exclusive.0.lock();
@@ -77,18 +102,21 @@ impl ClusterBackend {
         }
         // One that is away counts too, because this server may have been paused while it was connected.
         let sessions = local.sessions_of(player).into_iter();
-        let listed = sessions.filter_map(|it| Some((it.reference.login()?.time, it.reference)));
+        let listed = sessions.map(|it| it.reference.stored());
         let now = self.presence.shared().now();
-        let rank = |(time, reference)| (plausible(time, now), reference);
-        let latest = listed
-            .chain(own.iter().map(|it| it.order()))
-            .map(rank)
+        let latest = (listed.chain(own.iter().map(|it| it.reference())))
+            .map(|it| rank(it, now))
             .max();
         for connection in own
             .iter()
-            .filter(|it| it.is_exclusive && Some(rank(it.order())) < latest)
+            .filter(|it| it.is_exclusive && Some(rank(it.reference(), now)) < latest)
         {
             self.guards.evict(connection, DisconnectReason::Replaced);
         }
     }
+}
+
+/// A session's position among its player's logins on all servers. `None` if it has no login.
+fn rank(reference: StoredRef, now: WallMs) -> Option<(Option<LoginTime>, StoredRef)> {
+    Some((plausible(reference.login()?.time, now), reference))
 }

@@ -6,9 +6,9 @@ use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
+use headcount_presence::DisconnectReason;
 use headcount_presence::api::track::Ending;
-use headcount_presence::internal::{Eviction, LoginTime};
-use headcount_presence::{DisconnectReason, PresenceRef};
+use headcount_presence::internal::{Eviction, StoredRef};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
@@ -55,12 +55,13 @@ impl Guards {
         &self,
         roster: &[u8],
         player: &[u8],
-        reference: PresenceRef,
+        reference: StoredRef,
     ) -> Option<Arc<Connection>> {
         let (all, time) = (self.connections.lock(), reference.login()?.time);
         let of_player = all.get(&hash(roster, player))?;
         let index = of_player.binary_search_by_key(&time, |it| it.time).ok()?;
-        Some(Arc::clone(&of_player[index]))
+        // Another node's login can have the same time.
+        (of_player[index].reference() == reference).then(|| Arc::clone(&of_player[index]))
     }
 
     /// Ends a session for a kick, a later login or a lost seat, and then notifies its guard.
@@ -77,9 +78,8 @@ impl Guards {
 }
 
 impl Connection {
-    /// Its position among its player's logins on all servers.
-    pub(super) fn order(&self) -> (LoginTime, PresenceRef) {
-        (self.time, self.tracked.reference())
+    pub(super) fn reference(&self) -> StoredRef {
+        self.tracked.reference().stored()
     }
 
     fn hash(&self) -> u64 {

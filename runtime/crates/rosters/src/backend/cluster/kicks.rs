@@ -1,17 +1,19 @@
 //! Kick orders: each node ends its own guards of a player whose logins are not later than the order.
 //!
 //! An order is stored data, not a message, so it also reaches a server that was paused or cut off. A
-//! later login takes a time after the order, and is spared.
+//! later login takes a time after the order, and is spared. The orders of exclusive logins, which each
+//! end one session, are in the same hash.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_cluster::WallMs;
 use headcount_cluster::platform::executor::timeout_at;
-use headcount_presence::Result;
 use headcount_presence::api::track::FieldWatch;
-use headcount_presence::internal::{Eviction, KickOrder, split_names};
+use headcount_presence::internal::{Eviction, KickOrder, ReplacementOrder, StoredRef, split_names};
 use headcount_presence::types::reserved_keys::KICKS_KEY;
+use headcount_presence::{DisconnectReason, Result};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
@@ -77,12 +79,26 @@ impl ClusterBackend {
     }
 
     fn handle_order(&self, field: &[u8], value: &Bytes) -> Result<()> {
-        if let Some(((roster, player), order)) = split_names(field).zip(KickOrder::parse(value)) {
-            self.execute_order(roster, player, &order);
-            if self.presence.shared().now().since_ms(order.time.wall()) < ORDER_LIFETIME_MS {
-                return Ok(());
-            }
+        let given_at = self.execute_stored(field, value);
+        if given_at.is_some_and(|it| self.presence.shared().now().since_ms(it) < ORDER_LIFETIME_MS)
+        {
+            return Ok(());
         }
         self.presence.remove_kick_order(field, value)
+    }
+
+    /// Returns when the order was given, or `None` if it is malformed.
+    fn execute_stored(&self, field: &[u8], value: &Bytes) -> Option<WallMs> {
+        if let Some(reference) = StoredRef::parse(field) {
+            let order = ReplacementOrder::parse(value)?;
+            if let Some(connection) = self.guards.get(&order.topic, &order.player, reference) {
+                self.guards.evict(&connection, DisconnectReason::Replaced);
+            }
+            self.presence.remove_replaced_session(reference, &order);
+            return Some(order.time);
+        }
+        let ((roster, player), order) = split_names(field).zip(KickOrder::parse(value))?;
+        self.execute_order(roster, player, &order);
+        Some(order.time.wall())
     }
 }

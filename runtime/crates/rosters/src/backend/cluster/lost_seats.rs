@@ -16,7 +16,7 @@ impl ClusterBackend {
 
     /// Ends a new guard whose seat was lost before that existed.
     pub(super) fn check_seat(&self, connection: &Connection) {
-        let reference = connection.tracked.reference();
+        let reference = connection.reference();
         if !self.presence.holds_seat(reference) {
             self.guards.evict(connection, DisconnectReason::SeatLost);
         }

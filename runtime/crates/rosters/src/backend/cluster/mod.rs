@@ -12,10 +12,11 @@ use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
 use headcount_presence::internal::{
-    Blob, Eviction, KickOrder, Login, LoginTime, Mark, SessionOptions, marks_key,
+    Blob, Eviction, KickOrder, Login, LoginTime, Mark, SessionOptions, StoredRef, marks_key,
 };
 use headcount_presence::{
-    ClusterPresence, Error, Presence as _, Present, Result, Tracked, Tracking as _,
+    ClusterPresence, DisconnectReason, Error, Presence as _, Present, Result, Tracked,
+    Tracking as _,
 };
 
 use self::exclusive::ExclusiveRosters;
@@ -57,7 +58,7 @@ impl ClusterBackend {
         visit: Visit<'_>,
         options: SessionOptions,
     ) -> Result<Login> {
-        if visit.is_exclusive || options.lingers {
+        if options.is_exclusive || options.lingers {
             // A node's first query builds the index, in which the guard finds its player's sessions.
             Box::pin(self.presence.count_players(visit.roster.as_bytes())).await?;
         }
@@ -65,7 +66,7 @@ impl ClusterBackend {
             self.topic(visit.roster)
                 .sessions_of(visit.player.as_bytes())
         };
-        let listed = visit.is_exclusive.then(list).unwrap_or_default();
+        let listed = options.is_exclusive.then(list).unwrap_or_default();
         let time = self.time_after(visit.roster, visit.player, &listed);
         Ok(Login { time, options })
     }
@@ -99,7 +100,9 @@ impl ClusterBackend {
 
     /// A new login time, which is later than the player's kick order and than these sessions.
     fn time_after(&self, roster: &str, player: &str, sessions: &[Present]) -> LoginTime {
-        let logins = sessions.iter().filter_map(|it| it.reference.login());
+        let logins = sessions
+            .iter()
+            .filter_map(|it| it.reference.stored().login());
         let order = self
             .presence
             .kick_order(roster.as_bytes(), player.as_bytes());
@@ -147,8 +150,10 @@ impl RosterBackend for Arc<ClusterBackend> {
         Ok(seat.map(|tracked| (login, tracked)))
     }
 
-    async fn precede_later_logins(&self) {
+    async fn order_login(&self, visit: Visit<'_>, reference: StoredRef) -> Result<()> {
+        self.replace_on_other_nodes(visit, reference)?;
         self.presence.shared().wait_for_replication().await;
+        Ok(())
     }
 
     async fn update(&self, connection: &Connection, meta: &[u8]) -> Result<()> {
@@ -228,6 +233,9 @@ impl RosterBackend for Arc<ClusterBackend> {
             self.check_seat(connection);
         }
         if connection.is_exclusive {
+            if self.presence.is_replaced(connection.reference()) {
+                self.guards.evict(connection, DisconnectReason::Replaced);
+            }
             self.add_exclusive(&connection.roster, &connection.player);
         }
     }

@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
-use headcount_presence::PresenceRef;
 use headcount_presence::api::track::MarkedPlayer;
-use headcount_presence::internal::{Departure, Mark};
+use headcount_presence::internal::{Departure, Mark, StoredRef};
 use tokio::time::Instant;
 
 use super::remaining_sessions::RemainingSessions;
@@ -90,7 +89,7 @@ pub(super) enum Repair {
     Login,
     /// `session` is that of their login mark, if they have one.
     End {
-        session: Option<PresenceRef>,
+        session: Option<StoredRef>,
         seen_at: Instant,
     },
 }
