@@ -49,6 +49,9 @@ impl Core {
         for member in self.members_to_isolate() {
             self.membership.isolate(&member);
         }
+        for member in self.silent_members_that_stall() {
+            self.membership.keep_down(&member);
+        }
         self.process_membership_events();
     }
 
@@ -124,6 +127,16 @@ impl Core {
         let may_decide = connected.len() >= 2 && 2 * connected.len() > live().count();
         suspects.retain(|member| may_decide && !connected.contains(&member.origin()));
         suspects
+    }
+
+    /// The members that are Down because their gossip is too large for the path. A small packet would revive them.
+    fn silent_members_that_stall(&self) -> Vec<Member> {
+        let is_down = |member: &Member| !self.is_up(&member.node);
+        let members = || self.members().map(|(member, _)| member);
+        let down = members().filter(|it| is_down(it)).count();
+        let up = 1 + members().count() - down;
+        let stalling = members().filter(|it| up > down && is_down(it) && self.is_stalling(it));
+        stalling.cloned().collect()
     }
 
     /// This node, and the live members to which it has a path of links that neither end reports as

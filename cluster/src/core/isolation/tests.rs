@@ -263,6 +263,19 @@ fn handshakes_stop_reviving_a_node_whose_links_stall_and_whose_gossip_is_dropped
 }
 
 #[test]
+fn stray_gossip_does_not_revive_a_silent_node_whose_links_stall() {
+    let mut network = Network::of(5);
+    let loss = Some(Loss::LargePacketsAndGossip);
+    network.impair(2, loss, loss);
+    network.run(15);
+    network.nodes.iter_mut().for_each(|it| it.changes.clear());
+    network.losses.insert((2, 0), Loss::LargePackets);
+    network.run(5);
+    network.nodes[0].changes.retain(|it| it.1 != "excluded");
+    network.expect(&[0], 2, &[]);
+}
+
+#[test]
 fn a_node_stays_up_and_excluded_while_a_peer_can_relay_its_writes() {
     for loss in [Loss::Tcp, Loss::LargePackets] {
         let mut network = Network::of(4);

@@ -188,6 +188,14 @@ impl Membership {
         }
     }
 
+    /// Isolates a member that is already Down, unless it has crashed.
+    pub(super) fn keep_down(&mut self, member: &Member) {
+        let entry = self.entry_mut(member);
+        if let Some(entry) = entry.filter(|it| it.down_since.is_some() && it.crash.is_none()) {
+            entry.is_isolated = true;
+        }
+    }
+
     pub(super) fn end_isolation(&mut self, member: &Member) {
         let entry = self.entry_mut(member);
         if entry.is_some_and(|it| std::mem::take(&mut it.is_isolated) && it.in_gossip) {
