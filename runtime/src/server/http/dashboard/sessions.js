@@ -1,4 +1,4 @@
-// Lists of sessions: a topic's pages, and the search for a player. They are read only on request.
+// Lists of sessions: a topic's pages, and the search for a player. An open list follows its sessions.
 //
 // The URL's fragment selects the list: `#topic=NAME`, `#player=NAME` or `#search=PREFIX`. Links and forms only change
 // the fragment, so every list can be shared, and Back works.
@@ -69,10 +69,11 @@ function showList(title, items, note) {
   byId("sessions-topic").hidden = !items[0]?.topic;
   byId("sessions-list").hidden = !items.length;
   byId("sessions").replaceChildren(...items.map(sessionRow));
-  byId("sessions-list").scrollTop = 0;
   byId("sessions-note").textContent = note;
   if (hadFocus) byId("sessions-title").focus({ preventScroll: true });
 }
+
+const REFRESH_INTERVAL_MS = 1000;
 
 /** Handles the forms and the URL's fragment. `describe` gives the text for an error of `fetchJson`. */
 export function enableLookups(fetchJson, describe) {
@@ -81,6 +82,8 @@ export function enableLookups(fetchJson, describe) {
 
   async function load(paths, show) {
     const request = (latest = {});
+    /** The replies that are on the page. Showing the same again would lose the focus and the selection. */
+    let shown;
     showStatus("Loading");
     while (latest === request) {
       const { replies, error } = await Promise.all(paths.map(fetchJson)).then((replies) => ({ replies }), (error) => ({ error }));
@@ -92,9 +95,14 @@ export function enableLookups(fetchJson, describe) {
       }
       showStatus(error ? describe(error) : "", "bad");
       byId("sessions-result").hidden = Boolean(error);
-      if (replies) show(...replies);
-      byId("lookup").scrollIntoView({ block: "nearest" });
-      return;
+      const text = JSON.stringify(replies ?? null);
+      if (replies && text !== shown) show(...replies);
+      if (!shown) {
+        byId("sessions-list").scrollTop = 0;
+        byId("lookup").scrollIntoView({ block: "nearest" });
+      }
+      shown = text;
+      await new Promise((resolve) => setTimeout(resolve, REFRESH_INTERVAL_MS));
     }
   }
 
