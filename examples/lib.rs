@@ -46,6 +46,7 @@ mod manual {
         GameLoop: "../docs/guides/setup/game-loop.md",
         Presence: "../docs/guides/players/presence.md",
         PresenceQueries: "../docs/guides/players/presence-queries.md",
+        PlayersParties: "../docs/guides/players/parties.md",
         Rooms: "../docs/guides/players/rooms.md",
         History: "../docs/guides/players/topic-history.md",
         SocketIo: "../docs/guides/players/socketioxide.md",

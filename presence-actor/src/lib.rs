@@ -48,10 +48,11 @@ pub mod internal {
         mark_field, marks_key, parse_field, session_field, split_names, topic_key,
     };
     pub use crate::replica::presences::login::{
-        KickOrder, Login, LoginTime, ReplacementOrder, SessionOptions,
+        EndOrder, KickOrder, Login, LoginTime, OrderTarget, SessionOptions,
     };
     pub use crate::replica::presences::mark::{Cause, Departure, Mark};
-    pub use crate::replica::presences::{StoredRef, presences_from_fields};
+    pub use crate::replica::presences::visit::{Token, VisitId, VisitSession};
+    pub use crate::replica::presences::{StoredRef, TopicListing, presences_from_fields};
     pub use crate::replica::reads::presence_inspect::{
         PresenceInspector, SessionInfo, SessionList,
     };

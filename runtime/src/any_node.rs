@@ -2,7 +2,7 @@
 
 use headcount_presence::Error;
 use headcount_rooms::{Rooms, RoomsError};
-use headcount_rosters::Roster;
+use headcount_rosters::{Roster, Rosters};
 use headcount_rpc::Requests;
 
 use crate::any_presence::AnyPresence;
@@ -85,6 +85,11 @@ impl AnyNode {
             #[cfg(feature = "redis")]
             Backend::Redis(node) => node.roster(name),
         }
+    }
+
+    /// Like [`Node::rosters`].
+    pub fn rosters<I>(&self, prefix: impl AsRef<str>) -> Rosters<I> {
+        Rosters::with_prefix_of(self.roster(prefix))
     }
 
     /// Like [`Node::channel`].

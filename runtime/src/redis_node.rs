@@ -22,7 +22,7 @@ use headcount_redis::{
 };
 use headcount_rooms::Application;
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
-use headcount_rosters::{Roster, RosterServices};
+use headcount_rosters::{Roster, RosterServices, Rosters};
 use headcount_rpc::Requests;
 use tokio::sync::Mutex;
 use tracing::subscriber::NoSubscriber;
@@ -126,6 +126,11 @@ impl RedisNode {
     /// Like [`Node::roster`](crate::Node::roster).
     pub fn roster<M>(&self, name: impl AsRef<str>) -> Roster<M> {
         self.rosters.roster(&self.codec, name.as_ref())
+    }
+
+    /// Like [`Node::rosters`](crate::Node::rosters).
+    pub fn rosters<I>(&self, prefix: impl AsRef<str>) -> Rosters<I> {
+        Rosters::with_prefix_of(self.roster(prefix))
     }
 
     /// Like [`Node::channel`](crate::Node::channel).

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::types::disconnect_reason::DisconnectReason;
 use crate::types::reply::{STREAM_TYPE_NAME, Type};
 
 /// The result of a command.
@@ -209,7 +210,7 @@ pub enum Error {
     #[error(
         "ERR this node has left the cluster, or has stopped because its last clone was dropped; \
          keep the node while you use its handles, or start a new node to continue. \
-         From a roster's guard, this can also mean that a kick or a later login has ended its session"
+         From a roster's guard, this can also mean that a kick, a later login or a resume has ended its session"
     )]
     Closed,
     /// Too few voters have room on their volumes. Commands that
@@ -259,6 +260,21 @@ pub enum Error {
         /// Its range.
         allowed: &'static str,
     },
+    /// A roster has refused to resume a session.
+    #[error(
+        "NOTRESUMED the session cannot be resumed, because {}; log in again only when the player asks for it",
+        .reason.explanation()
+    )]
+    #[non_exhaustive]
+    NotResumed {
+        /// `Requested`, `Replaced`, `SeatLost` or `Expired`.
+        reason: DisconnectReason,
+        /// The text of the kick, if it had one.
+        kick_reason: Option<String>,
+    },
+    /// A roster without a session cannot have info.
+    #[error("EMPTYROSTER the roster has no session, so it cannot have info; track a player first")]
+    EmptyRoster,
 }
 
 impl Error {
@@ -392,6 +408,12 @@ pub enum TryAgain {
         /// What the node is waiting for, as a sentence without its subject.
         reason: String,
     },
+    /// This node lacks the session that a call wants to resume, and cannot ask every node that may have it.
+    #[error(
+        "this node does not know the session, and cannot reach a node that may have it; try again, \
+         preferably on another server"
+    )]
+    SessionNotLocated,
 }
 
 /// How an operator brings back a leader.

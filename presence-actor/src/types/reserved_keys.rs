@@ -65,9 +65,12 @@ keys! {
         restore: Skipped, acl: Protected, memory: Always;
     /// A hash of kick orders. Its fields are the length of a roster's name, a colon, that name, and a
     /// player. A value is the login time up to which that player's sessions end. A field without a
-    /// colon is the reference of one session that a later login has replaced.
+    /// colon names one session or one visit that has been ended.
     KICKS_KEY: &[u8] = b"headcount:kicks:1",
         restore: Skipped, acl: Protected, memory: Always;
+    /// A hash from a roster's name to its info.
+    ROSTER_INFO_KEY: &[u8] = b"headcount:roster-info:1",
+        restore: Skipped, acl: Protected, memory: Limited;
 
     // Topic history
     HISTORY_PREFIX: &[u8] = b"headcount:history:1:",

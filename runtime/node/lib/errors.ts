@@ -13,6 +13,8 @@
  * - `BACKEND`: Redis is unreachable or has refused the call.
  * - `UNSUPPORTED`: the call needs a cluster, but the node's backend is Redis.
  * - `InvalidArg`: a key or value has an unsupported type.
+ * - `NOTRESUMED`: a roster has refused to resume a session. The error is a `ResumeRefusal`.
+ * - `EMPTYROSTER`: `setInfo` was called on a roster without a session.
  * - `NOTSENT`: a request or an `Emitter` call was not executed.
  * - `UNKNOWN`: such a call may have been executed.
  *

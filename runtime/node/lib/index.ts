@@ -43,6 +43,7 @@ export { Channel, type ChannelSubscribeOptions } from "./data/channel.js";
 export { TypedHistory, type TypedHistoryMessage, type TypedHistoryOptions } from "./data/typed-history.js";
 export type { ValueOptions } from "./data/json-values.js";
 export {
+  type ResumeRefusal,
   Roster,
   type RosterFollower,
   type RosterList,
@@ -54,6 +55,7 @@ export {
   type RosterUpdate,
   type RosterWatchOptions,
 } from "./data/roster.js";
+export { type Listing, type ListingPage, type ListingUpdate, Rosters } from "./data/rosters.js";
 export type { RosterOfflineEvent, RosterOfflineOptions } from "./data/offline-events.js";
 export type { RosterGuard, Tracked } from "./data/tracked.js";
 export {

@@ -22,6 +22,7 @@ import { type ClusterFeature, unsupportedError } from "./native/redis-backend.js
 import { RoomHost } from "./native/room-host.js";
 import { Namespace, Rooms, type RoomsOptions } from "./game/rooms.js";
 import { Roster, type RosterOptions } from "./data/roster.js";
+import { Rosters } from "./data/rosters.js";
 import { TypedHistory, type TypedHistoryOptions } from "./data/typed-history.js";
 import { isSignal, untilAborted } from "./native/scope.js";
 import { openStream, startStream } from "./native/streams.js";
@@ -271,6 +272,11 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Returns the players in a topic, such as a lobby or a room, each with metadata of type `Meta`. */
   roster<Meta = unknown>(name: string, options: RosterOptions<Meta> = {}): Roster<Meta> {
     return new Roster({ node: this.#id, handle: this.presence.handle, name }, this.#dispatcher, options);
+  }
+
+  /** Returns the occupied rosters whose names begin with a prefix, such as all parties, each with info of type `Info`. */
+  rosters<Info = unknown>(prefix: string, options: ValueOptions<Info> = {}): Rosters<Info> {
+    return new Rosters({ node: this.#id, handle: this.presence.handle, name: prefix }, this.#dispatcher, options);
   }
 
   /** Returns a pub/sub topic with messages of type `Message`. */

@@ -14,6 +14,7 @@ mod emitters;
 mod follower_groups;
 mod game;
 mod history;
+mod listings;
 mod members;
 mod nodes;
 mod offline_events;

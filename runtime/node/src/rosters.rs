@@ -20,7 +20,7 @@ use crate::commands::return_or_queue;
 use crate::nodes::with_node;
 use crate::presence_handles::with_handle;
 use crate::shared_watches::{self, Changes};
-use crate::tracking::{self, Guard};
+use crate::tracking::{self, Guard, admission};
 
 /// Any JSON value.
 pub(crate) type Meta = Box<RawValue>;
@@ -50,7 +50,7 @@ impl RosterName {
         Ok(roster)
     }
 
-    fn query<F: Future<Output = Result<impl Serialize, Error>> + Send + 'static>(
+    pub(crate) fn query<F: Future<Output = Result<impl Serialize, Error>> + Send + 'static>(
         &self,
         call: CallId,
         read: impl FnOnce(Roster<Meta>) -> F,
@@ -93,7 +93,7 @@ pub fn try_track(
             }
             None => Some(opened.track_encoded(&key, meta.as_bytes()).await?),
         };
-        Ok(guard.map(Guard::Json))
+        Ok(admission(guard.map(Guard::Json)))
     })
 }
 
@@ -110,7 +110,52 @@ pub fn track_in_roster(
     let roster = with_node(node, |node| node.roster(name))?;
     tracking::start(handle_id, call, RedisCallKind::SessionChange, async move {
         let guard = roster.track_encoded(&key, meta.as_bytes()).await?;
-        Ok(Some(Guard::Json(guard)))
+        Ok(admission(Some(Guard::Json(guard))))
+    })
+}
+
+/// Resumes a session. The result is the JSON of its metadata, or the [reason](tracking::eviction) of a refusal.
+#[napi]
+pub fn resume(
+    roster: RosterName,
+    key: String,
+    token: String,
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
+    let opened = roster.open()?;
+    tracking::start(
+        roster.handle,
+        call,
+        RedisCallKind::Conversation,
+        async move {
+            match opened.resume(key, token).await {
+                Ok((guard, meta)) => {
+                    Ok((Some(Guard::Json(guard)), ReturnValue::Text(to_json(&meta))))
+                }
+                Err(Error::NotResumed {
+                    reason,
+                    kick_reason,
+                    ..
+                }) => Ok((None, tracking::eviction(reason, kick_reason.as_deref()))),
+                Err(error) => Err(error),
+            }
+        },
+    )
+}
+
+/// Replaces a roster's info.
+#[napi]
+pub fn set_roster_info(
+    roster: RosterName,
+    info: String,
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
+    with_handle(roster.handle, |handle| {
+        roster.query(call, |roster| {
+            handle.in_order(RedisCallKind::Conversation, async move {
+                roster.set_info(&parse_meta(info.as_bytes())?).await
+            })
+        })
     })
 }
 

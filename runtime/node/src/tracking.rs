@@ -54,20 +54,33 @@ struct Session {
     redis: Option<RedisPresence>,
 }
 
-type PendingGuard = BoxFuture<'static, Result<Option<Guard>, Error>>;
+/// A call's guard, unless it was refused, and its result for JavaScript.
+pub(crate) type Admission = (Option<Guard>, ReturnValue);
+
+type PendingGuard = BoxFuture<'static, Result<Admission, Error>>;
+
+/// The result is whether there is a guard.
+pub(crate) fn admission(guard: Option<Guard>) -> Admission {
+    let is_admitted = guard.is_some();
+    (guard, ReturnValue::Bool(is_admitted))
+}
 
 type Slot = Arc<Session>;
 
 impl Session {
-    /// Polls the call, and keeps its guard. The result is whether there is one.
-    fn poll_guard(&self, context: &mut Context<'_>) -> Poll<Result<bool, Error>> {
+    /// Polls the call, and keeps its guard.
+    fn poll_guard(&self, context: &mut Context<'_>) -> Poll<Result<ReturnValue, Error>> {
         let mut pending = self.pending.lock();
         let Some(tracking) = &mut *pending else {
-            return Poll::Ready(Ok(false));
+            return Poll::Ready(Ok(ReturnValue::Bool(false)));
         };
-        let guard = ready!(tracking.poll_unpin(context));
+        let admission = ready!(tracking.poll_unpin(context));
         *pending = None;
-        Poll::Ready(Ok(guard?.is_some_and(|it| self.guard.set(it).is_ok())))
+        let (guard, result) = admission?;
+        if let Some(guard) = guard {
+            self.guard.get_or_init(|| guard);
+        }
+        Poll::Ready(Ok(result))
     }
 }
 
@@ -88,16 +101,17 @@ pub fn track(
     let [topic, key, meta] = [topic, key, meta].map(Bytes::from);
     let presence = with_handle(handle_id, |handle| Ok(handle.presence.clone()))?;
     start(handle_id, call, RedisCallKind::SessionChange, async move {
-        Ok(Some(Guard::Bytes(presence.track(topic, key, meta).await?)))
+        let tracked = presence.track(topic, key, meta).await?;
+        Ok(admission(Some(Guard::Bytes(tracked))))
     })
 }
 
-/// Keeps the guard from `tracking` until [`untrack`]. The result is whether there is one.
+/// Keeps the guard from `tracking` until [`untrack`].
 pub(crate) fn start(
     handle_id: u32,
     call: CallId,
     kind: RedisCallKind,
-    tracking: impl Future<Output = Result<Option<Guard>, Error>> + Send + 'static,
+    tracking: impl Future<Output = Result<Admission, Error>> + Send + 'static,
 ) -> Result<ReturnValue, CodedError> {
     with_handle(handle_id, |handle| {
         let slot = Arc::new(Session {
@@ -108,8 +122,7 @@ pub(crate) fn start(
         let entry = (Arc::clone(&slot), Arc::clone(&handle.queue));
         TRACKED.with_borrow_mut(|all| all.insert(call, entry));
         return_or_spawn(handle, call, async move {
-            let is_tracked = poll_fn(|context| slot.poll_guard(context)).await?;
-            Ok(ReturnValue::Bool(is_tracked))
+            poll_fn(|context| slot.poll_guard(context)).await
         })
     })
 }
@@ -159,17 +172,31 @@ pub fn await_ended(
             let Some(Guard::Json(guard)) = slot.guard.get() else {
                 return Err(Error::Closed);
             };
-            let reason = match guard.ended().await {
-                DisconnectReason::Requested => "requested",
-                DisconnectReason::Replaced => "replaced",
-                DisconnectReason::SeatLost => "seatLost",
-                _ => "nodeStopped",
-            };
-            let texts = [Some(reason), guard.kick_reason()].into_iter().flatten();
-            Ok(ReturnValue::List(
-                texts.map(|it| ReturnValue::Text(it.to_owned())).collect(),
-            ))
+            Ok(eviction(guard.ended().await, guard.kick_reason()))
         })
+    })
+}
+
+/// A list of the reason's name, and the text of a kick if it has any.
+pub(crate) fn eviction(reason: DisconnectReason, kick_reason: Option<&str>) -> ReturnValue {
+    let reason = match reason {
+        DisconnectReason::Requested => "requested",
+        DisconnectReason::Replaced => "replaced",
+        DisconnectReason::Resumed => "resumed",
+        DisconnectReason::SeatLost => "seatLost",
+        DisconnectReason::Expired => "expired",
+        _ => "nodeStopped",
+    };
+    let texts = [Some(reason), kick_reason].into_iter().flatten();
+    ReturnValue::List(texts.map(|it| ReturnValue::Text(it.to_owned())).collect())
+}
+
+/// Returns the token of a roster's session, unless that has been given up.
+#[napi]
+pub fn session_token(session: CallId) -> Option<String> {
+    TRACKED.with_borrow(|all| match all.get(&session)?.0.guard.get()? {
+        Guard::Json(guard) => Some(guard.token()),
+        Guard::Bytes(_) => None,
     })
 }
 

@@ -41,7 +41,7 @@ use headcount_presence::protocol::StartupWait;
 use headcount_presence::{Error, ImmediatePresence};
 use headcount_rooms::Application;
 use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
-use headcount_rosters::{Roster, RosterServices};
+use headcount_rosters::{Roster, RosterServices, Rosters};
 use headcount_rpc::client::budget::ClientBudget;
 use headcount_rpc::{Dispatcher, Requests};
 use tokio::runtime::Handle;
@@ -177,6 +177,12 @@ impl Node {
     /// type `M`.
     pub fn roster<M>(&self, name: impl AsRef<str>) -> Roster<M> {
         self.roster_on(&self.presence().into(), name.as_ref())
+    }
+
+    /// Returns a handle to the occupied rosters whose names begin with a prefix, such as all parties, each with
+    /// [info](Roster::set_info) of type `I`.
+    pub fn rosters<I>(&self, prefix: impl AsRef<str>) -> Rosters<I> {
+        Rosters::with_prefix_of(self.roster(prefix))
     }
 
     pub(crate) fn roster_on<M>(&self, presence: &AnyPresence, name: &str) -> Roster<M> {

@@ -1,6 +1,7 @@
 //! A copy of the counts of topics, for a backend that stores them. It has no sessions.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
@@ -10,10 +11,9 @@ use parking_lot::Mutex;
 use super::backlog::{Backlog, Position};
 use super::changes::{Changes, Outdated};
 use super::copies::Source;
-use super::counts::{CountUpdates, Counts};
+use super::counts::{CountUpdates, Counts, ListingChanges};
 use super::feed::View as _;
-use crate::replica::presences::index::Occupancy;
-use crate::replica::presences::{CountUpdate, PresenceCount};
+use crate::replica::presences::TopicListing;
 
 /// The occupied topics with one prefix, and the changes that their streams have not read.
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub struct CountCopy(Mutex<CopyState>);
 #[derive(Default)]
 struct CopyState {
     counts: Counts,
-    backlog: Backlog<Occupancy>,
+    backlog: Backlog<TopicListing>,
     /// By the number of their stream.
     wakers: BTreeMap<u64, Waker>,
     streams_opened: u64,
@@ -40,9 +40,9 @@ pub(super) struct CopyReader {
 }
 
 impl CountCopy {
-    /// Sets a topic's count, which may be zero.
-    pub fn set(&self, topic: Bytes, players: usize, sessions: usize) {
-        let current = (players > 0).then(|| (topic.clone(), Occupancy { players, sessions }));
+    /// Replaces a topic's listing. An empty topic has none.
+    pub fn set(&self, topic: Bytes, listing: Option<TopicListing>) {
+        let current = listing.map(|it| (topic.clone(), it));
         let outdated = Outdated::Names([topic].into());
         self.change(|state| {
             let current = current.into_iter().collect();
@@ -64,9 +64,15 @@ impl CountCopy {
         wakers.into_values().for_each(Waker::wake);
     }
 
-    /// The occupied topics, in byte order.
-    pub fn counts(&self) -> Vec<PresenceCount> {
-        (self.0.lock().counts.snapshot_before(&Changes::default())).counts
+    /// Up to `size` occupied topics, in byte order.
+    pub fn listings(&self, after: Option<&[u8]>, size: usize) -> Vec<(Bytes, TopicListing)> {
+        let state = self.0.lock();
+        let found =
+            (state.counts.0).range::<[u8], _>((after.map_or(Unbounded, Excluded), Unbounded));
+        (found
+            .take(size)
+            .map(|(topic, it)| (topic.clone(), it.clone())))
+        .collect()
     }
 
     /// Opens a stream, which keeps `source`.
@@ -84,7 +90,7 @@ impl CountCopy {
 }
 
 impl CopyReader {
-    pub(super) fn poll_next(&mut self, waker: &Waker) -> Poll<Option<CountUpdate>> {
+    pub(super) fn poll_next(&mut self, waker: &Waker) -> Poll<Option<ListingChanges>> {
         let mut state = self.copy.0.lock();
         let Some(position) = self.position.replace(state.backlog.acquire()) else {
             return Poll::Ready(Some(state.counts.snapshot_before(&Changes::default())));
@@ -102,7 +108,7 @@ impl CopyReader {
     }
 
     /// The sum of the items that this reader has received.
-    pub(super) fn snapshot(&self) -> CountUpdate {
+    pub(super) fn snapshot(&self) -> ListingChanges {
         let state = self.copy.0.lock();
         match &self.position {
             Some(position) => state.counts.snapshot_before(&state.backlog.since(position)),

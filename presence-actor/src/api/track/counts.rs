@@ -1,11 +1,11 @@
-//! Streams of the counts of all topics with a prefix.
+//! Streams of the counts of all topics with a prefix. Rosters read the same changes with their info.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::mpsc::TryRecvError;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
@@ -17,8 +17,7 @@ use super::feed::{Reader, View};
 use super::queries::{TOPICS_PER_SLICE, occupied_topics, query_built};
 use crate::api::handle::Shared;
 use crate::collections::blob::Blob;
-use crate::replica::presences::index::Occupancy;
-use crate::replica::presences::{CountUpdate, PresenceCount};
+use crate::replica::presences::{CountUpdate, PresenceCount, TopicListing};
 use crate::replica::store::watching::presence_watches::PresenceSelector;
 use crate::types::error::Result;
 
@@ -41,7 +40,16 @@ enum CountReader {
 
 /// The occupied topics, as the streams last read them.
 #[derive(Default)]
-pub(super) struct Counts(pub(super) BTreeMap<Bytes, Occupancy>);
+pub(super) struct Counts(pub(super) BTreeMap<Bytes, TopicListing>);
+
+/// The topics that have changed since a stream's previous item.
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub struct ListingChanges {
+    pub is_snapshot: bool,
+    /// In byte order, each with its old listing and its new one.
+    pub topics: Vec<(Bytes, Option<TopicListing>, Option<TopicListing>)>,
+}
 
 impl CountUpdates {
     /// The index must be built before the stream is polled.
@@ -75,8 +83,30 @@ impl CountUpdates {
     #[doc(hidden)] // for the Redis port, whose clients share one stream
     pub fn snapshot(&self) -> CountUpdate {
         match &self.reader {
-            CountReader::Replica(reader) => reader.snapshot(),
-            CountReader::Copy(reader) => reader.snapshot(),
+            CountReader::Replica(reader) => reader.snapshot().into_counts(),
+            CountReader::Copy(reader) => reader.snapshot().into_counts(),
+        }
+    }
+
+    /// Polls for the next changes, also those of only a roster's info.
+    #[doc(hidden)] // for rosters
+    pub fn poll_listings(&mut self, context: &mut Context<'_>) -> Poll<Option<ListingChanges>> {
+        match &mut self.reader {
+            CountReader::Replica(reader) => reader.poll_next(context.waker()),
+            CountReader::Copy(reader) => reader.poll_next(context.waker()),
+        }
+    }
+}
+
+impl ListingChanges {
+    fn into_counts(self) -> CountUpdate {
+        let changed = self.topics.into_iter().filter_map(|(topic, old, new)| {
+            let old = PresenceCount::of_listing(topic.clone(), old.as_ref());
+            Some(PresenceCount::of_listing(topic, new.as_ref())).filter(|it| *it != old)
+        });
+        CountUpdate {
+            counts: changed.collect(),
+            is_snapshot: self.is_snapshot,
         }
     }
 }
@@ -84,10 +114,12 @@ impl CountUpdates {
 impl Stream for CountUpdates {
     type Item = CountUpdate;
 
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<CountUpdate>> {
-        match &mut self.get_mut().reader {
-            CountReader::Replica(reader) => reader.poll_next(context.waker()),
-            CountReader::Copy(reader) => reader.poll_next(context.waker()),
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<CountUpdate>> {
+        loop {
+            let update = ready!(self.poll_listings(context)).map(ListingChanges::into_counts);
+            if (update.as_ref()).is_none_or(|it| it.is_snapshot || !it.counts.is_empty()) {
+                return Poll::Ready(update);
+            }
         }
     }
 }
@@ -101,8 +133,8 @@ impl fmt::Debug for CountUpdates {
 }
 
 impl View for Counts {
-    type Value = Occupancy;
-    type Item = CountUpdate;
+    type Value = TopicListing;
+    type Item = ListingChanges;
 
     fn selector(prefix: Blob) -> PresenceSelector {
         PresenceSelector::Counts(prefix)
@@ -113,9 +145,9 @@ impl View for Counts {
         shared: &Shared,
         prefix: &[u8],
         outdated: Outdated,
-    ) -> Changes<Occupancy> {
+    ) -> Changes<TopicListing> {
         let current = match &outdated {
-            Outdated::All => occupied_topics(shared, prefix),
+            Outdated::All => occupied_topics(shared, prefix, None, usize::MAX),
             Outdated::Names(topics) => occupied_among(shared, &Vec::from_iter(topics)),
         };
         // A node that has stopped reports no more changes.
@@ -125,33 +157,33 @@ impl View for Counts {
         Changes::apply(&mut self.0, outdated, current.into_iter().collect())
     }
 
-    fn item_of(&self, changes: &Changes<Occupancy>) -> CountUpdate {
-        let counts = (changes.0.iter())
-            .map(|(topic, it)| PresenceCount::new(topic.clone(), it.new.unwrap_or_default()));
-        CountUpdate {
-            counts: counts.collect(),
+    fn item_of(&self, changes: &Changes<TopicListing>) -> ListingChanges {
+        let topics = changes.0.iter();
+        ListingChanges {
             is_snapshot: false,
+            topics: (topics.map(|(topic, it)| (topic.clone(), it.old.clone(), it.new.clone())))
+                .collect(),
         }
     }
 
-    fn snapshot_before(&self, latest: &Changes<Occupancy>) -> CountUpdate {
-        let mut counts: Vec<_> = (latest.undo(&self.0))
-            .map(|(topic, occupancy)| PresenceCount::new(topic.clone(), *occupancy))
+    fn snapshot_before(&self, latest: &Changes<TopicListing>) -> ListingChanges {
+        let mut topics: Vec<_> = (latest.undo(&self.0))
+            .map(|(topic, listing)| (topic.clone(), None, Some(listing.clone())))
             .collect();
-        counts.sort_by(|one, other| one.topic.cmp(&other.topic));
-        CountUpdate {
-            counts,
+        topics.sort_by(|one, other| one.0.cmp(&other.0));
+        ListingChanges {
             is_snapshot: true,
+            topics,
         }
     }
 }
 
-fn occupied_among(shared: &Shared, topics: &[&Bytes]) -> Result<Vec<(Bytes, Occupancy)>> {
+fn occupied_among(shared: &Shared, topics: &[&Bytes]) -> Result<Vec<(Bytes, TopicListing)>> {
     let mut occupied = Vec::new();
     for slice in topics.chunks(TOPICS_PER_SLICE) {
         query_built(shared, |queries| {
-            let counts = (slice.iter()).map(|topic| ((*topic).clone(), queries.occupancy(topic)));
-            occupied.extend(counts.filter(|(_, occupancy)| occupancy.sessions > 0));
+            let read = |topic: &&Bytes| Some(((*topic).clone(), queries.listing(topic)?));
+            occupied.extend(slice.iter().filter_map(read));
         })?;
     }
     Ok(occupied)

@@ -30,7 +30,7 @@ pub enum Ending {
     Ended,
     /// It ends at once.
     Kicked,
-    /// It ends at once, and its player stays connected through a later login.
+    /// It ends at once, and its player stays connected through a later login or a resume.
     Replaced,
 }
 

@@ -89,6 +89,11 @@ impl FieldWatch {
         self.is_scan_due = true;
     }
 
+    /// Whether it has yet to name some of the fields that have not changed.
+    pub fn is_scanning(&self) -> bool {
+        self.is_scan_due || self.scan.is_some()
+    }
+
     /// The next fields to read, which may be none. The caller should yield before it asks again. Cancel
     /// safe.
     pub async fn next_fields(&mut self) -> Result<Vec<Blob>> {

@@ -1,4 +1,4 @@
-//! Kick orders in a cluster. An order ends a player's sessions up to a login time.
+//! Kick orders in a cluster. An order ends a player's visits up to a login time.
 //!
 //! The kicking node removes the sessions that it lists. Each node then ends its own guards, so neither a
 //! concurrent update nor a pause undoes a kick.
@@ -9,11 +9,13 @@ use std::task::Poll;
 use bytes::Bytes;
 
 use super::departures::{Location, end_sessions};
+use super::visits::{read_session, store_order};
 use crate::api::handle::ClusterPresence;
 use crate::format::dot::Owner;
 use crate::replica::presences::keys::join_names;
-use crate::replica::presences::login::{KickOrder, LoginTime};
+use crate::replica::presences::login::{KickOrder, LoginTime, OrderTarget};
 use crate::replica::presences::{Present, StoredRef};
+use crate::types::disconnect_reason::Eviction;
 use crate::types::error::Result;
 use crate::types::reserved_keys::KICKS_KEY;
 
@@ -29,8 +31,15 @@ impl ClusterPresence {
         sessions: &[Present],
     ) -> Result<()> {
         let (field, value) = (join_names(topic, player), order.encode());
+        let (names, cause) = ((topic, player), Eviction::kick(&order.reason));
         self.write(|state, _, now| {
             (state.replica).hset(Owner::SHARED, KICKS_KEY, &[&field, &value], now)?;
+            for session in sessions {
+                if let Some(session) = read_session(state, names, session.reference.stored(), now) {
+                    let visit = OrderTarget::Visit(&session.visit.name());
+                    store_order(state, visit, names, &cause, now)?;
+                }
+            }
             let locate = |it: &Present| Location::new(topic, player, it.reference.stored());
             end_sessions(state, sessions.iter().map(locate), now)
         })?;
@@ -70,16 +79,18 @@ impl ClusterPresence {
     /// Ends the sessions that an order covers, and that were dropped before it arrived. Their own node
     /// has the presence index.
     pub fn end_kicked_sessions(&self, topic: &[u8], player: &[u8], order: LoginTime) -> Result<()> {
-        let is_covered = |it: &StoredRef| it.login().is_some_and(|it| it.time <= order);
         self.write(|state, _, now| {
+            let is_covered = |it: &StoredRef| {
+                let session = read_session(state, (topic, player), *it, now);
+                session
+                    .and_then(|it| it.visit.began())
+                    .is_some_and(|it| it <= order)
+            };
             let queries = state.presence_queries(now)?;
             let sessions = queries.map(|it| it.abandoned_sessions(topic, player));
             let covered = sessions.into_iter().flatten().filter(is_covered);
-            end_sessions(
-                state,
-                covered.map(|it| Location::new(topic, player, it)),
-                now,
-            )
+            let covered: Vec<_> = covered.map(|it| Location::new(topic, player, it)).collect();
+            end_sessions(state, covered, now)
         })
     }
 

@@ -12,8 +12,9 @@
 //! `follower` of some players.
 //!
 //! Rosters decide how a session ends (`departures`): it may `linger`, leave one of the `marks` for
-//! offline events, or be ended by `kicks`. Their tasks find the changed players with a `field_watch`.
-//! The leader grants their `seats`. Another backend fills `copies` and a `count_copy`.
+//! offline events, or be ended by `kicks` and by later `visits`. Their tasks find the changed players
+//! with a `field_watch`. The leader grants their `seats`, and `roster_info` is listed with their counts.
+//! Another backend fills `copies` and a `count_copy`.
 
 mod backlog;
 mod changes;
@@ -32,17 +33,20 @@ mod marks;
 mod player_changes;
 mod player_stream;
 mod queries;
-mod replacements;
+mod roster_info;
 mod seats;
 pub(crate) mod sessions;
 mod tracked;
 mod tracking;
+mod visits;
 
 #[doc(hidden)] // for the Redis backend
 pub use self::copies::{CopySource, Source};
 #[doc(hidden)] // for the Redis backend
 pub use self::count_copy::CountCopy;
 pub use self::counts::CountUpdates;
+#[doc(hidden)] // for rosters
+pub use self::counts::ListingChanges;
 #[doc(hidden)] // for rosters
 pub use self::departures::Ending;
 pub use self::diffs::PresenceDiffs;

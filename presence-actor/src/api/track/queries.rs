@@ -4,7 +4,7 @@ use bytes::Bytes;
 use headcount_cluster::primitives::knobs::Knob;
 
 use crate::api::handle::Shared;
-use crate::replica::presences::index::Occupancy;
+use crate::replica::presences::TopicListing;
 use crate::replica::reads::presence_queries::PresenceQueries;
 use crate::types::error::Result;
 
@@ -41,16 +41,23 @@ pub(super) fn query_built<T>(
     })
 }
 
-/// The occupied topics with a prefix, in order. The index must have been built.
-pub(super) fn occupied_topics(shared: &Shared, prefix: &[u8]) -> Result<Vec<(Bytes, Occupancy)>> {
-    let limit = Knob::SliceEntries.cap(TOPICS_PER_SLICE);
-    let mut topics: Vec<(Bytes, Occupancy)> = Vec::new();
+/// Up to `size` occupied topics with a prefix, in order. The index must have been built.
+pub(super) fn occupied_topics(
+    shared: &Shared,
+    prefix: &[u8],
+    after: Option<&[u8]>,
+    size: usize,
+) -> Result<Vec<(Bytes, TopicListing)>> {
+    let mut topics: Vec<(Bytes, TopicListing)> = Vec::new();
     loop {
-        let after = topics.last().map(|(topic, _)| &topic[..]);
+        let limit = Knob::SliceEntries
+            .cap(TOPICS_PER_SLICE)
+            .min(size - topics.len());
+        let after = topics.last().map(|(topic, _)| &topic[..]).or(after);
         let slice = query_built(shared, |queries| queries.occupied(prefix, after, limit))?;
         let is_last = slice.len() < limit;
         topics.extend(slice);
-        if is_last {
+        if is_last || topics.len() == size {
             return Ok(topics);
         }
     }

@@ -16,6 +16,7 @@ use crate::format::dot::Owner;
 use crate::protocol::State;
 use crate::replica::presences::keys::topic_key;
 use crate::replica::presences::login::{Login, SessionOptions};
+use crate::replica::presences::visit::VisitId;
 use crate::replica::presences::{PresenceRef, StoredRef};
 use crate::simulation::{RecordKind, record};
 use crate::types::args::Arg;
@@ -144,18 +145,18 @@ impl Tracked {
     }
 
     /// Declares that a roster's session has reached its caller. From now on, a drop or a graceful leave
-    /// keeps it for `linger`. If that is not zero, its player's sessions that are away end, and in a
-    /// cluster the presence index must have been built.
+    /// keeps it for `linger`. If that is not zero and it `is_login`, its player's sessions that are away end,
+    /// and in a cluster the presence index must have been built.
     ///
     /// # Errors
     /// [`Error::Closed`] if the node has left since the session was written, too early to keep it.
     #[doc(hidden)] // for rosters
-    pub fn hand_over(&mut self, linger: Duration) -> Result<()> {
+    pub fn hand_over(&mut self, linger: Duration, is_login: bool) -> Result<()> {
         if linger.is_zero() && !SessionOptions::of(self.reference).is_marked {
             return Ok(());
         }
         match &mut self.entry {
-            Entry::Replica(entry) => entry.register(self.reference, linger)?,
+            Entry::Replica(entry) => entry.register(self.reference, linger, is_login)?,
             Entry::Backend(entry) => entry.hand_over(linger)?,
         }
         Ok(())
@@ -269,12 +270,12 @@ impl ReplicaEntry {
         shared.loop_priority.call(|| shared.write(write))
     }
 
-    fn register(&mut self, reference: StoredRef, linger: Duration) -> Result<()> {
+    fn register(&mut self, reference: StoredRef, linger: Duration, is_login: bool) -> Result<()> {
         self.is_registered = true;
         let (location, lingering) = (&self.location, &self.presence.shared().lingering);
         self.write(|state, now| {
             state.check_open()?;
-            if !linger.is_zero() {
+            if is_login && !linger.is_zero() {
                 self.remove_abandoned(state, now);
             }
             if lingering.is_leaving() {
@@ -357,7 +358,10 @@ impl ReplicaEntry {
                 .hset(owner, &self.location.hash_key, &pair, now)
         });
         if self.is_recorded && written.is_ok() {
-            self.record("update", Some(&meta.arg_bytes()));
+            self.record(
+                "update",
+                Some(VisitId::split(reference, &meta.arg_bytes()).1),
+            );
         }
         written
     }

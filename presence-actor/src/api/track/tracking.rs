@@ -259,8 +259,8 @@ pub trait Tracking: HasHandle {
             wait_if_early!(self, presence_counts(prefix.to_bytes()));
             let shared = self.handle().shared();
             query(shared, |_| ()).await?;
-            let topics = occupied_topics(shared, &prefix)?.into_iter();
-            Ok((topics.map(|(topic, it)| PresenceCount::new(topic, it))).collect())
+            let topics = occupied_topics(shared, &prefix, None, usize::MAX)?.into_iter();
+            Ok((topics.map(|(topic, it)| PresenceCount::of_listing(topic, Some(&it)))).collect())
         }
     }
 

@@ -175,6 +175,7 @@ fn log_shortfall(node: &str, shortfall: &Shortfall) {
         | TryAgain::PopNotConfirmed { .. }
         | TryAgain::Overloaded
         | TryAgain::SeatNotDecided
+        | TryAgain::SessionNotLocated
         | TryAgain::StaleExpiry
         | TryAgain::NotReady { .. } => {}
     }

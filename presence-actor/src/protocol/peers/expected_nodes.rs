@@ -237,6 +237,19 @@ impl Peers {
             .count()
     }
 
+    /// The members that are Down without any sign of a crash, each with the time since which it is.
+    pub(crate) fn unreachable_origins(&self) -> impl Iterator<Item = (Origin, Uptime)> {
+        let down = self.counted().filter(|peer| !peer.up);
+        down.map(|peer| (peer.member.origin(), peer.down_since))
+            .filter(|(origin, _)| !self.seems_crashed(*origin))
+    }
+
+    /// Whether all ready members that are Up have confirmed an interest version, with or without a link.
+    pub(crate) fn have_all_confirmed(&self, version: u64) -> bool {
+        let mut awaited = self.counted().filter(|peer| peer.up && peer.ready);
+        awaited.all(|peer| peer.confirmed_interest() >= version)
+    }
+
     /// Whether more nodes are silent or have timed out than are Up.
     pub(crate) fn are_most_absent(&self) -> bool {
         self.silent_count() + self.timed_out.len() > self.up_count()

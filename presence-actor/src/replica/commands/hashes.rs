@@ -127,7 +127,7 @@ impl Replica {
     }
 
     /// A field's entries, whether they are visible or not.
-    pub(in crate::replica) fn stored_field(&self, key: &[u8], field: &[u8]) -> Option<&Register> {
+    pub(crate) fn stored_field(&self, key: &[u8], field: &[u8]) -> Option<&Register> {
         self.keyspace.keys.get(key)?.register(Some(field))
     }
 

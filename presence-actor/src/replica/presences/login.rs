@@ -22,6 +22,7 @@ use headcount_cluster::{Origin, WallMs};
 use super::keys::{join_names, split_names};
 use super::reference::StoredRef;
 use crate::format::dot::{MAX_WINDOW_SECONDS, Owner};
+use crate::types::disconnect_reason::Eviction;
 
 const FORMAT_SHIFT: u32 = 62;
 const FORMAT: u64 = 0b01;
@@ -58,15 +59,26 @@ pub struct KickOrder {
     pub reason: Bytes,
 }
 
-/// What ends one exclusive session on another node. It is stored under that session's reference.
+/// What ends one session or one visit, wherever it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReplacementOrder {
+pub struct EndOrder {
     /// When it was given.
     pub time: WallMs,
-    /// The session's roster.
+    /// The roster.
     pub topic: Bytes,
-    /// The session's player.
+    /// The player.
     pub player: Bytes,
+    /// What a guard and a refused client learn.
+    pub cause: Eviction,
+}
+
+/// What an [`EndOrder`] ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OrderTarget<'a> {
+    /// Its field is the digits of this reference.
+    Session(StoredRef),
+    /// Its field is `v`, and then this [name](super::visit::VisitId::name).
+    Visit(&'a str),
 }
 
 /// The options of a roster that other nodes must know.
@@ -154,22 +166,42 @@ impl KickOrder {
     }
 }
 
-impl ReplacementOrder {
-    /// Reads the stored value: the time in decimal milliseconds, a space, and both names joined.
+impl EndOrder {
+    /// Reads the stored value: the time in decimal milliseconds, a space, and the cause joined with both names.
     pub fn parse(value: &Bytes) -> Option<Self> {
         let mut parts = value.splitn(2, |byte| *byte == b' ');
         let time = WallMs(str::from_utf8(parts.next()?).ok()?.parse().ok()?);
-        let (topic, player) = split_names(parts.next()?)?;
+        let (cause, names) = split_names(parts.next()?)?;
+        let (topic, player) = split_names(names)?;
         Some(Self {
             time,
             topic: value.slice_ref(topic),
             player: value.slice_ref(player),
+            cause: Eviction::parse(cause)?,
         })
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let time = format!("{} ", self.time.0);
-        [time.as_bytes(), &join_names(&self.topic, &self.player)].concat()
+        let names = join_names(&self.topic, &self.player);
+        [time.as_bytes(), &join_names(&self.cause.encode(), &names)].concat()
+    }
+}
+
+impl<'a> OrderTarget<'a> {
+    /// `None` for the field of a [`KickOrder`].
+    pub fn parse(field: &'a [u8]) -> Option<Self> {
+        match field {
+            [b'v', name @ ..] => str::from_utf8(name).ok().map(Self::Visit),
+            _ => StoredRef::parse(field).map(Self::Session),
+        }
+    }
+
+    pub(crate) fn field(self) -> Vec<u8> {
+        match self {
+            Self::Session(reference) => reference.digits().to_vec(),
+            Self::Visit(name) => [b"v", name.as_bytes()].concat(),
+        }
     }
 }
 
@@ -231,14 +263,23 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_order_has_the_stored_format() {
-        let order = ReplacementOrder {
-            time: WallMs(7),
-            topic: "a b:".into(),
-            player: "1: c".into(),
-        };
-        assert_eq!(order.encode(), b"7 4:a b:1: c");
-        assert_eq!(ReplacementOrder::parse(&order.encode().into()), Some(order));
+    fn an_end_order_has_the_stored_format_with_each_cause() {
+        use crate::DisconnectReason::{Replaced, Resumed};
+        for (cause, text) in [
+            (Replaced.into(), "8:replaced"),
+            (Resumed.into(), "7:resumed"),
+            (Eviction::kick(b""), "6:kicked"),
+            (Eviction::kick(b"1: x"), "10:kicked1: x"),
+        ] {
+            let order = EndOrder {
+                time: WallMs(7),
+                topic: "a b:".into(),
+                player: "1: c".into(),
+                cause,
+            };
+            assert_eq!(order.encode(), format!("7 {text}4:a b:1: c").as_bytes());
+            assert_eq!(EndOrder::parse(&order.encode().into()), Some(order));
+        }
     }
 
     #[test]

@@ -15,8 +15,9 @@ mod reference;
 mod reservations;
 mod topic_copy;
 mod types;
+pub(crate) mod visit;
 
-pub use self::query_results::{CountUpdate, PresenceCount, PresencePage};
+pub use self::query_results::{CountUpdate, PresenceCount, PresencePage, TopicListing};
 pub use self::reference::{PresenceRef, StoredRef};
 pub use self::topic_copy::presences_from_fields;
 pub(crate) use self::topic_copy::{SessionSource, TopicCopy};

@@ -31,6 +31,16 @@ impl PresenceCount {
         }
     }
 
+    /// Without a listing, the topic is empty.
+    #[doc(hidden)]
+    pub fn of_listing(topic: Bytes, listing: Option<&TopicListing>) -> Self {
+        Self {
+            topic,
+            players: listing.map_or(0, |it| it.players),
+            sessions: listing.map_or(0, |it| it.sessions),
+        }
+    }
+
     /// Counts a whole list, for a backend without an index.
     #[doc(hidden)]
     pub fn of_list(topic: Bytes, list: &Presences) -> Self {
@@ -40,6 +50,15 @@ impl PresenceCount {
             sessions: list.values().map(Vec::len).sum(),
         }
     }
+}
+
+/// An occupied topic's counts, and the info of its roster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct TopicListing {
+    pub players: usize,
+    pub sessions: usize,
+    pub info: Option<Bytes>,
 }
 
 /// An item of [`CountUpdates`](crate::CountUpdates). In JSON: `{"counts":[..],"snapshot":false}`.

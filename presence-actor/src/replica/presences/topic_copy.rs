@@ -12,6 +12,7 @@ use headcount_cluster::NodeId;
 use super::keys::parse_field;
 use super::reference::StoredRef;
 use super::types::{Presences, Present};
+use super::visit::VisitId;
 use crate::format::dot::OriginIx;
 
 /// Entries of tracked sessions.
@@ -115,7 +116,7 @@ impl TopicCopy {
                     key,
                     reference,
                     node: self.nodes[&entry.source.author].as_ref(),
-                    meta,
+                    meta: VisitId::split(reference, meta).1,
                     is_away: entry.source.is_away,
                 });
             }

@@ -13,6 +13,7 @@ use crate::replica::Replica;
 use crate::replica::presences::StoredRef;
 use crate::replica::presences::index::PresenceIndex;
 use crate::replica::presences::keys::{parse_field, session_field};
+use crate::replica::presences::visit::VisitId;
 
 /// A result ends early once its keys are this long in total, because a lookup hashes a whole key.
 const MAX_KEY_BYTES_PER_RESULT: usize = 1024 * 1024;
@@ -135,6 +136,7 @@ impl PresenceInspector<'_> {
         let fields = self.queries.fields_of(topic)?;
         let register = fields.registers.get(&concat(&reference.digits(), key))?;
         let (tag, meta, _) = register.winner(authors, |tag| authors.is_visible(tag))?;
+        let (_, meta) = VisitId::split(reference, meta);
         let truncate =
             |bytes: &[u8]| Bytes::copy_from_slice(&bytes[..bytes.len().min(self.limits.bytes)]);
         Some(SessionInfo {

@@ -14,11 +14,12 @@ use crate::collections::blob::Blob;
 use crate::replica::Replica;
 use crate::replica::presences::index::{Occupancy, PresenceIndex};
 use crate::replica::presences::keys::{KEY_PREFIX, parse_field, session_field};
-use crate::replica::presences::{PresencePage, Present, StoredRef};
+use crate::replica::presences::{PresencePage, Present, StoredRef, TopicListing};
 use crate::replica::store::accounting::index_memory::IndexMemory;
 use crate::replica::store::authors::OriginStatus;
 use crate::replica::store::key_state::Fields;
 use crate::types::error::Result;
+use crate::types::reserved_keys::ROSTER_INFO_KEY;
 
 /// A topic up to this size is scanned for a player, which misses the cache less often than the index.
 /// It is small in tests, so that they exercise both.
@@ -258,13 +259,32 @@ impl<'a> PresenceQueries<'a> {
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
-    ) -> Vec<(Bytes, Occupancy)> {
-        let start = after.map_or(Bound::Included(prefix), Bound::Excluded);
+    ) -> Vec<(Bytes, TopicListing)> {
+        let start =
+            (after.filter(|it| *it >= prefix)).map_or(Bound::Included(prefix), Bound::Excluded);
         let found = self.index.topics_from(start).take(limit);
         found
             .take_while(|(topic, _)| topic.starts_with(prefix))
-            .map(|(topic, occupancy)| (topic.to_bytes(), occupancy))
+            .map(|(topic, occupancy)| (topic.to_bytes(), self.with_info(topic, occupancy)))
             .collect()
+    }
+
+    /// `None` for an empty topic.
+    pub(crate) fn listing(self, topic: &[u8]) -> Option<TopicListing> {
+        let occupancy = self.occupancy(topic);
+        (occupancy.sessions > 0).then(|| self.with_info(topic, occupancy))
+    }
+
+    fn with_info(self, topic: &[u8], occupancy: Occupancy) -> TopicListing {
+        TopicListing {
+            players: occupancy.players,
+            sessions: occupancy.sessions,
+            info: self
+                .replica
+                .hget(ROSTER_INFO_KEY, topic, self.now)
+                .ok()
+                .flatten(),
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use crate::replica::presences::Presences;
 use crate::replica::presences::keys::{parse_field, session_field};
 use crate::replica::presences::login::Login;
 use crate::replica::presences::mark::Mark;
+use crate::replica::presences::visit::VisitId;
 use crate::replica::presences::{Present, SessionSource, StoredRef, TopicCopy};
 use crate::replica::store::containers::register::Register;
 use crate::types::error::Result;
@@ -133,7 +134,7 @@ impl Replica {
         Some(Present {
             reference: reference.into(),
             node: self.node_of(source),
-            meta: meta.to_bytes(),
+            meta: VisitId::meta_in(reference, meta.to_bytes()),
             is_away: source.is_away,
         })
     }

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use headcount_cluster::{Origin, WallMs};
 use headcount_presence::api::presence::Result;
 use headcount_presence::api::track::{LocalHash, LocalTopic};
-use headcount_presence::internal::{Blob, Login, StoredRef, topic_key};
+use headcount_presence::internal::{
+    Blob, Eviction, Login, StoredRef, TopicListing, VisitSession, topic_key,
+};
 use headcount_presence::{
     Arg, CountUpdates, PresenceCount, PresenceDiffs, PresencePage, Presences, Present, Tracked,
     Tracking,
@@ -36,6 +38,7 @@ impl RedisPresence {
             subject: Subject::new(&topic.arg_bytes(), &key.arg_bytes()),
             meta: Bytes::copy_from_slice(&meta.arg_bytes()),
             limit: None,
+            predecessor: None,
         };
         let tracked = self.log_in(StoredRef::new(Origin(backend.id), number), request);
         Ok(tracked.await?.expect("it has no limit"))
@@ -88,8 +91,8 @@ impl RedisPresence {
     /// completed calls of `track`, and other changes shortly afterwards.
     pub async fn presence_counts(&self, prefix: impl Arg) -> Result<Vec<PresenceCount>> {
         let prefix = Bytes::copy_from_slice(&prefix.arg_bytes());
-        self.await_earlier_removals().await?;
-        self.backend().counts(prefix).await
+        let listings = self.listings(&prefix, None, usize::MAX).await?.into_iter();
+        Ok((listings.map(|(topic, it)| PresenceCount::of_listing(topic, Some(&it)))).collect())
     }
 
     /// Like [`Tracking::watch_presence_counts`]. While Redis is unreachable the stream is silent, and
@@ -122,22 +125,65 @@ impl RedisPresence {
 #[doc(hidden)] // for rosters and the npm package
 #[allow(clippy::missing_errors_doc)]
 impl RedisPresence {
-    /// Like [`track`](Self::track), for a roster's session. `None` if the topic has `limit` other players.
+    /// Like [`track`](Self::track), for a roster's session. `None` if the topic has `limit` other players,
+    /// or if it no longer has the `predecessor` that this session resumes.
     pub async fn track_login(
         &self,
         (topic, key): (&[u8], &[u8]),
         meta: Bytes,
         login: Login,
         limit: Option<usize>,
+        predecessor: Option<StoredRef>,
     ) -> Result<Option<Tracked>> {
         let subject = Subject::new(topic, key);
         let request = SessionRequest {
             subject,
             meta,
             limit,
+            predecessor,
         };
         self.log_in(login.reference(Origin(self.backend().id)), request)
             .await
+    }
+
+    /// A player's sessions, with their visits.
+    pub async fn visit_sessions(&self, topic: &[u8], player: &[u8]) -> Result<Vec<VisitSession>> {
+        let backend = self.backend();
+        backend.limits.check_topic_key(&topic_key(topic))?;
+        self.await_earlier_removals().await?;
+        (backend.read_visits(topic, player).await).map_err(|fault| backend.error(fault))
+    }
+
+    /// The kick or the login that has ended a player's visit of this name.
+    pub async fn visit_end(
+        &self,
+        topic: &[u8],
+        player: &[u8],
+        name: &str,
+    ) -> Result<Option<Eviction>> {
+        let (backend, subject) = (self.backend(), Subject::new(topic, player));
+        (backend.read_cause(&subject, name).await).map_err(|fault| backend.error(fault))
+    }
+
+    /// `None` for an empty topic.
+    pub async fn listing(&self, topic: &[u8]) -> Result<Option<TopicListing>> {
+        let backend = self.backend();
+        self.await_earlier_removals().await?;
+        (backend.read_listing(topic).await).map_err(|fault| backend.error(fault))
+    }
+
+    /// Up to `size` occupied topics with a prefix, from this process's copy of them all.
+    pub async fn listings(
+        &self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        size: usize,
+    ) -> Result<Vec<(Bytes, TopicListing)>> {
+        self.await_earlier_removals().await?;
+        (self
+            .backend()
+            .listings(Bytes::copy_from_slice(prefix), after, size))
+        .await
     }
 
     pub async fn count_players(&self, topic: &[u8]) -> Result<usize> {

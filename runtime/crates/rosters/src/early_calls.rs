@@ -8,6 +8,7 @@ use headcount_presence::api::handle::Access;
 
 use super::Roster;
 use super::login::WrittenLogin;
+use super::resumption::WrittenSuccessor;
 
 impl<M> Roster<M> {
     /// The node's handle, if calls must wait until the node is ready.
@@ -26,7 +27,7 @@ impl<M> Roster<M> {
         }
     }
 
-    /// Opens a stream once the node is ready.
+    /// Opens a stream, or reads, once the node is ready.
     pub(crate) async fn open_stream<T: Send + 'static, F>(&self, opening: F) -> Result<T>
     where
         F: Future<Output = Result<T>> + Send + 'static,
@@ -59,6 +60,27 @@ impl Roster<()> {
     ) -> BoxFuture<'static, Result<Option<WrittenLogin>>> {
         presence.when_ready(Access::Write, async move |_| {
             self.take_seat(&key, meta, limit).await
+        })
+    }
+
+    pub(crate) fn write_successor_when_ready(
+        self,
+        presence: &ClusterPresence,
+        key: String,
+        token: String,
+    ) -> BoxFuture<'static, Result<WrittenSuccessor>> {
+        presence.when_ready(Access::Write, async move |_| {
+            self.write_successor(&key, &token).await
+        })
+    }
+
+    pub(crate) fn set_info_when_ready(
+        self,
+        presence: &ClusterPresence,
+        info: Vec<u8>,
+    ) -> BoxFuture<'static, Result<()>> {
+        presence.when_ready(Access::Write, async move |_| {
+            self.backend.set_info(self.name(), &info).await
         })
     }
 

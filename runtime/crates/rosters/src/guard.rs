@@ -1,5 +1,6 @@
 //! The guard that keeps a session in a roster.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use headcount_presence::api::json;
 use headcount_presence::api::track::Ending;
-use headcount_presence::internal::{Blob, Eviction, LoginTime};
+use headcount_presence::internal::{Blob, Eviction, LoginTime, VisitId};
 use headcount_presence::{DisconnectReason, PresenceRef, Result, Tracked};
 use serde::Serialize;
 use tokio::sync::SetOnce;
@@ -34,9 +35,23 @@ pub(crate) struct Connection {
     pub(crate) player: Blob,
     pub(crate) time: LoginTime,
     pub(crate) is_exclusive: bool,
-    pub(crate) is_seat: bool,
+    pub(crate) seat_limit: Option<u32>,
+    /// The visit that it has resumed, unless it is a login.
+    pub(crate) resumed: Option<Box<VisitId>>,
     /// Set if one of the node's tasks has ended it.
     pub(crate) ended: SetOnce<Eviction>,
+}
+
+impl Connection {
+    pub(crate) fn visit(&self) -> VisitId {
+        let own = VisitId(self.tracked.reference().stored());
+        self.resumed.as_deref().copied().unwrap_or(own)
+    }
+
+    /// What its session stores for this metadata.
+    fn value<'a>(&self, meta: &'a [u8]) -> Cow<'a, [u8]> {
+        (self.resumed.as_ref()).map_or(Cow::Borrowed(meta), |it| it.encode(meta).into())
+    }
 }
 
 impl<M> Guard<M> {
@@ -61,6 +76,14 @@ impl<M> Guard<M> {
         self.connection.tracked.reference()
     }
 
+    /// The text with which this session's client can [`resume`](super::Roster::resume) it. It has at most 42
+    /// letters and digits, stays the same through resumes, and reveals neither a server nor a time.
+    ///
+    /// It is no credential, so authenticate the player all the same.
+    pub fn token(&self) -> String {
+        self.connection.visit().token(self.connection.seat_limit)
+    }
+
     /// Waits until something other than this guard ends the session. Close the player's connection then.
     /// Cancel safe.
     ///
@@ -68,6 +91,7 @@ impl<M> Guard<M> {
     /// |---|---|---|
     /// | `Requested` | [`kick`](super::Roster::kick), which may have a [reason](Self::kick_reason) | not reconnect |
     /// | `Replaced` | a later login, if the roster is [`exclusive`](super::Roster::exclusive) | not reconnect |
+    /// | `Resumed` | another connection has [resumed](super::Roster::resume) the session | not reconnect |
     /// | `SeatLost` | its [seat](super::Roster::try_track) was given away while this node was Down or cut off from Redis | choose another room, or ask again later |
     /// | `NodeStopped` | this node is leaving or has stopped | reconnect to another server |
     pub async fn ended(&self) -> DisconnectReason {
@@ -83,7 +107,7 @@ impl<M> Guard<M> {
         self.eviction().get()?.kick_reason.as_deref()
     }
 
-    fn eviction(&self) -> &SetOnce<Eviction> {
+    pub(crate) fn eviction(&self) -> &SetOnce<Eviction> {
         let Connection { tracked, ended, .. } = &*self.connection;
         tracked.eviction().unwrap_or(ended)
     }
@@ -93,7 +117,7 @@ impl<M> Guard<M> {
     /// that is overdue, where the seat counts as taken until that node catches up.
     ///
     /// In a cluster, it spares other devices' sessions on a server that is Down and not yet Gone, because
-    /// their guards may live. After a kick or a later login, it ends nothing.
+    /// their guards may live. After a kick, a later login or a resume, it ends nothing.
     ///
     /// # Errors
     /// Those of [`Tracked::end`]. The session still ends, but its seat may count as taken for a while.
@@ -122,7 +146,8 @@ impl<M> Guard<M> {
     #[doc(hidden)] // for the npm package
     #[allow(clippy::missing_errors_doc)]
     pub async fn update_encoded(&self, meta: &[u8]) -> Result<()> {
-        self.backend.update(&self.connection, meta).await
+        let value = self.connection.value(meta);
+        self.backend.update(&self.connection, &value).await
     }
 }
 
@@ -132,7 +157,7 @@ impl<M: Serialize> Guard<M> {
     ///
     /// # Errors
     /// Those of [`Roster::track`](super::Roster::track), and [`Error::Closed`](headcount_presence::Error::Closed) after
-    /// a kick, a later login or the loss of its seat has ended the session. A failed update is not retried.
+    /// a kick, a later login, a resume or the loss of its seat has ended the session. A failed update is not retried.
     pub async fn update(&self, meta: &M) -> Result<()> {
         let meta = json::encode(meta)?;
         self.update_encoded(&meta).await
@@ -145,7 +170,9 @@ impl<M: Serialize> Guard<M> {
     /// Those of `update`.
     pub fn set_meta(&self, meta: &M) -> Result<()> {
         let meta = json::encode(meta)?;
-        self.connection.tracked.set_meta(meta)
+        self.connection
+            .tracked
+            .set_meta(&*self.connection.value(&meta))
     }
 }
 

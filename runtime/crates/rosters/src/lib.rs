@@ -10,17 +10,20 @@
 mod backend;
 mod early_calls;
 mod guard;
+mod listings;
 mod login;
 mod login_clock;
 mod offline;
 mod recording;
 mod results;
+mod resumption;
 mod roster;
 mod services;
 mod streams;
 mod tasks;
 
 pub use self::guard::Guard;
+pub use self::listings::{Listing, ListingPage, ListingUpdate, ListingUpdates, Rosters};
 pub use self::offline::{OfflineEvent, OfflineEvents};
 pub use self::results::{List, Page, Session, Update};
 pub use self::roster::Roster;

@@ -1,9 +1,9 @@
-//! The steps of a login that `track` and `try_track` share, before and after its session is written.
+//! The steps that `track`, `try_track` and `resume` share, before and after a session is written.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount_presence::internal::{Login, SessionOptions};
+use headcount_presence::internal::{Login, SessionOptions, VisitId};
 use headcount_presence::{Error, Result, Tracked};
 use tokio::sync::SetOnce;
 
@@ -24,7 +24,7 @@ pub(crate) struct Options {
 pub(crate) type WrittenLogin = (Login, Tracked);
 
 impl Options {
-    fn for_reference(self) -> Result<SessionOptions> {
+    pub(crate) fn for_reference(self) -> Result<SessionOptions> {
         if self.window > SessionOptions::MAX_WINDOW {
             let (name, allowed) = ("reconnect_window", "at most ten minutes");
             return Err(Error::InvalidDuration { name, allowed });
@@ -60,26 +60,34 @@ impl<M> Roster<M> {
         .await
     }
 
-    fn visit<'a>(&'a self, player: &'a str) -> Visit<'a> {
+    pub(crate) fn visit<'a>(&'a self, player: &'a str) -> Visit<'a> {
         Visit {
             roster: self.name(),
             player,
         }
     }
 
-    /// Only a session that reaches its caller lingers, and replaces those of its player that are away.
+    /// Only a login that reaches its caller lingers, and replaces those of its player that are away. A session
+    /// that has `resumed` a visit lingers at once, because it is about to be all that is left of that.
     pub(crate) async fn finish_login(
         &self,
         key: &str,
         (login, mut tracked): WrittenLogin,
-        is_seat: bool,
+        seat_limit: Option<u32>,
+        resumed: Option<VisitId>,
     ) -> Result<Guard<M>> {
         let (roster, is_exclusive) = (&self.decoding.name, self.options.is_exclusive);
-        if is_exclusive {
-            let reference = tracked.reference().stored();
-            Box::pin(self.backend.order_login(self.visit(key), reference)).await?;
+        if resumed.is_some() {
+            tracked.hand_over(self.options.window, false)?;
         }
-        tracked.hand_over(self.options.window)?;
+        if is_exclusive || resumed.is_some() {
+            let reference = tracked.reference().stored();
+            let id = resumed.unwrap_or(VisitId(reference));
+            Box::pin(self.backend.order_login(self.visit(key), id, reference)).await?;
+        }
+        if resumed.is_none() {
+            tracked.hand_over(self.options.window, true)?;
+        }
         if self.options.reports_offline {
             self.services.note_mark(roster);
         }
@@ -89,7 +97,8 @@ impl<M> Roster<M> {
             player: key.as_bytes().into(),
             time: login.time,
             is_exclusive,
-            is_seat,
+            seat_limit,
+            resumed: resumed.map(Box::new),
             ended: SetOnce::new(),
         };
         Ok(Guard::new(connection, &self.backend, &self.services))

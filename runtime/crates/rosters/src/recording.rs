@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use bytes::Bytes;
+use headcount_presence::Error;
 use headcount_presence::api::simulated_call::Outcome;
-use headcount_presence::api::track::PlayerChanges;
+use headcount_presence::api::track::{ListingChanges, PlayerChanges};
 use headcount_presence::simulation::{self, RecordKind, Simulator, record};
 
 use super::results::Decoding;
@@ -21,6 +23,35 @@ impl<M> Decoding<M> {
             args.extend(keys);
             let outcome = fmt::from_fn(|f| outcome.describe(f));
             record(RecordKind::Call, method, &args, format_args!("{outcome}"));
+        }
+    }
+
+    /// The outcome is the session's metadata, or why it was not resumed.
+    pub(crate) fn record_resume(&self, key: &str, outcome: Result<&Bytes, &Error>) {
+        if self.is_recorded() {
+            let text = match outcome {
+                Ok(meta) => format!("resumed {}", String::from_utf8_lossy(meta)),
+                Err(error) => error.to_string(),
+            };
+            let args = [self.name.as_bytes(), key.as_bytes()];
+            record(RecordKind::Call, "resume", &args, format_args!("{text}"));
+        }
+    }
+
+    pub(crate) fn record_listings(&self, changes: &ListingChanges) {
+        if !self.is_recorded() {
+            return;
+        }
+        for (roster, _, listing) in &changes.topics {
+            let mut args = vec![&roster[..]];
+            args.extend(listing.as_ref().and_then(|it| it.info.as_deref()));
+            let count = listing.as_ref().map_or(0, |it| it.players);
+            record(
+                RecordKind::Delivery,
+                "listing",
+                &args,
+                format_args!("count {count}"),
+            );
         }
     }
 

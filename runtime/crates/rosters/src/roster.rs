@@ -26,6 +26,9 @@ const MAX_OFFLINE_DELAY: Duration = Duration::from_hours(24);
 
 const MAX_KICK_REASON_BYTES: usize = 123;
 
+/// On Redis, each session keeps a copy, and each change of a roster's count carries one.
+const MAX_INFO_BYTES: usize = 4096;
+
 /// The players in a topic, each with metadata of type `M`, from
 /// `AnyNode::roster`. Use `()` for no metadata. It is cheap to create and to
 /// clone, and does not keep its node running.
@@ -217,7 +220,7 @@ impl<M> Roster<M> {
         } else {
             self.write_login(key, meta).await?
         };
-        self.finish_login(key, written, false).await
+        self.finish_login(key, written, None, None).await
     }
 
     /// Like [`track`](Self::track), but returns `None` if the roster already has `limit` other
@@ -278,10 +281,89 @@ impl<M> Roster<M> {
         } else {
             self.take_seat(key, meta, limit).await
         };
+        let limit = Some(u32::try_from(limit).unwrap_or(u32::MAX));
         Ok(match seat? {
-            Some(written) => Some(self.finish_login(key, written, true).await?),
+            Some(written) => Some(self.finish_login(key, written, limit, None).await?),
             None => None,
         })
+    }
+
+    /// Takes over the session that a [`token`](Guard::token) names, on any server. Returns a new guard, and
+    /// the session's metadata as in [`Session::meta`]. Call it when a client reconnects by itself, with the
+    /// options of the login: **a login starts a visit, and a reconnect can neither start one nor end another.**
+    ///
+    /// The session may be away or connected. It keeps its metadata, its seat, its token and the time of its
+    /// login, and has a new [`reference`](Guard::reference). Its previous guard ends with `Resumed`, and its player
+    /// causes no offline event. Of simultaneous calls, exactly one guard remains. A kick or an exclusive login
+    /// that follows the visit's login ends it, also if this server learns of that only later.
+    ///
+    /// It waits as an [`exclusive`](Self::exclusive) login does, and for a seat also as `try_track` does. On Redis
+    /// it takes two round trips. If the future is dropped, the session is unchanged or away.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = headcount::Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+    /// use headcount::{DisconnectReason, Error};
+    ///
+    /// let window = std::time::Duration::from_secs(60);
+    /// let online = node.roster::<u32>("online").reconnect_window(window).exclusive();
+    /// let token = online.track("alice", &7).await?.token(); // then her phone loses its connection
+    /// let (_phone, level) = online.resume("alice", &token).await?; // on any server
+    /// assert_eq!(level, Some(7));
+    ///
+    /// let _desktop = online.track("alice", &8).await?;
+    /// let refusal = online.resume("alice", &token).await.unwrap_err();
+    /// assert!(matches!(refusal, Error::NotResumed { reason: DisconnectReason::Replaced, .. }));
+    /// # node.leave().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::NotResumed`] is final, and has one of these reasons:
+    ///
+    /// | reason | the session |
+    /// |---|---|
+    /// | `Requested` | was kicked within the last hour |
+    /// | `Replaced` | was replaced by an exclusive login within the last hour, or its player has another in this exclusive roster |
+    /// | `SeatLost` | has lost its seat during this call |
+    /// | `Expired` | has ended otherwise, has been away for too long, or is unknown |
+    ///
+    /// After any other error, the client can try again. [`Error::TryAgain`] also means that this node lacks the
+    /// session, and cannot ask every node that may have it.
+    pub async fn resume(
+        &self,
+        key: impl AsRef<str>,
+        token: impl AsRef<str>,
+    ) -> Result<(Guard<M>, Option<M>)>
+    where
+        M: DeserializeOwned,
+    {
+        let key = key.as_ref();
+        let resumed = self.resume_visit(key, token.as_ref()).await;
+        self.decoding
+            .record_resume(key, resumed.as_ref().map(|it| &it.1));
+        let (guard, meta) = resumed?;
+        Ok((guard, self.decoding.codec.decode(self.name(), &meta)))
+    }
+
+    /// Stores one value for the whole roster, such as a party's mode, which [`Rosters`](crate::Rosters)
+    /// lists. Of concurrent writes, the last wins.
+    ///
+    /// The info is listed while the roster has a session, and is deleted when none can return. A later roster of
+    /// this name does not inherit it. If Redis loses it, the nodes of the roster's sessions restore it.
+    ///
+    /// # Errors
+    /// [`Error::EmptyRoster`] if this node lists no session, [`Error::TooLarge`] beyond 4 KiB of JSON,
+    /// [`Error::NotSerializable`], and [`Error::OutOfMemory`].
+    pub async fn set_info(&self, info: &impl Serialize) -> Result<()> {
+        let info = json::encode(info)?;
+        check_size("roster's info", info.len(), MAX_INFO_BYTES)?;
+        match self.early() {
+            Some(presence) => self.untyped().set_info_when_ready(presence, info).await,
+            None => self.backend.set_info(self.name(), &info).await,
+        }
     }
 
     /// Ends all sessions of a player on all servers, also those that are away, and frees their seat.
@@ -321,14 +403,7 @@ impl<M> Roster<M> {
         reason: impl AsRef<str>,
     ) -> Result<usize> {
         let (key, reason) = (key.as_ref(), reason.as_ref());
-        if reason.len() > MAX_KICK_REASON_BYTES {
-            return Err(Error::TooLarge {
-                what: "a kick's reason",
-                bytes: reason.len(),
-                limit: MAX_KICK_REASON_BYTES,
-                name: "a fixed limit",
-            });
-        }
+        check_size("a kick's reason", reason.len(), MAX_KICK_REASON_BYTES)?;
         if let Some(presence) = self.early() {
             return self
                 .untyped()
@@ -448,6 +523,15 @@ impl<M> Roster<M> {
     {
         self.decoding.sessions(sessions)
     }
+}
+
+fn check_size(what: &'static str, bytes: usize, limit: usize) -> Result<()> {
+    (bytes <= limit).then_some(()).ok_or(Error::TooLarge {
+        what,
+        bytes,
+        limit,
+        name: "a fixed limit",
+    })
 }
 
 impl<M> Clone for Roster<M> {

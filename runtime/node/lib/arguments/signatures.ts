@@ -79,6 +79,7 @@ export const NODE = {
         exclusive: boolean,
       }),
     }),
+    rosters: writeSync({ prefix: name, options: options({ parse: callback }) }),
     channel: writeSync({ name, options: options({ parse: callback }) }),
     history: writeSync({
       name,
@@ -248,6 +249,8 @@ export const ROSTER = {
   signatures: {
     track: write({ key: player, meta: anything, cancel }, { advice: "for a limit, use tryTrack(key, meta, limit)" }),
     tryTrack: write({ key: player, meta: anything, limit: integer(0), cancel }),
+    resume: write({ key: player, token: string, cancel }),
+    setInfo: write({ info: required(anything), cancel }),
     kick: write(
       { key: player, options: options({ reason: string, signal }) },
       { advice: "pass a reason as { reason }" },
@@ -262,6 +265,16 @@ export const ROSTER = {
     count: read(),
     watch: write({ listener, watching }),
     follow: write({ keys: list(player), listener, watching }),
+  },
+};
+
+export const ROSTERS = {
+  subject: "rosters",
+  signatures: {
+    get: read({ name }),
+    list: read(),
+    page: read({ options: options({ after: name, size, signal }) }),
+    watch: write({ listener, watching }),
   },
 };
 

@@ -40,6 +40,21 @@ export function decode<Value>(payload: string | Buffer, parse: ValueOptions<Valu
   return parse ? parse(value) : (value as Value);
 }
 
+/** A roster's value that may be missing, which is no failure of `parse`. */
+export function parseStored<Value>(value: unknown, parse: ValueOptions<Value>["parse"], roster: string): Value | null {
+  return parse && value !== null ? parseOrWarn(value, parse, roster) : (value as Value | null);
+}
+
+/** A roster's value, or `null` if `parse` rejects it. */
+export function parseOrWarn<Value>(value: unknown, parse: (value: unknown) => Value, roster: string): Value | null {
+  try {
+    return parse(value) ?? null;
+  } catch {
+    warnOfUndecodable("roster", roster);
+    return null;
+  }
+}
+
 /** Cutting a string can leave half of an emoji, which other languages cannot decode. Only such halves are escaped. */
 function replaceLoneSurrogates(json: string): string {
   return json.replace(/\\(?:\\|ud[89a-f][\da-f]{2})/g, (escape) => (escape === "\\\\" ? escape : "\ufffd"));

@@ -12,7 +12,7 @@ import {
 import { type NativeValue, type RosterName, native } from "../native/index.js";
 import { fromJson } from "../native/json-arguments.js";
 import { LazyPromise } from "../native/lazy-promise.js";
-import { type ValueOptions, encode, warnOfUndecodable } from "./json-values.js";
+import { type ValueOptions, encode, parseOrWarn, parseStored } from "./json-values.js";
 import type { CallOptions, Handle } from "../handles.js";
 import { untilAborted } from "../native/scope.js";
 import { startWatch } from "../native/shared-watches.js";
@@ -22,7 +22,7 @@ import { type RosterGuard, track } from "./tracked.js";
 
 /** One session of a player, such as a browser tab. */
 export interface RosterSession<Meta> {
-  /** The session's identifier. It does not tell which of two servers' sessions is newer. */
+  /** The session's identifier. It reveals neither the session's server nor the time of its login. */
   reference: string;
   /** `null` if the stored value is not valid JSON or `parse` rejects it. The player is listed and counted all the same. */
   meta: Meta | null;
@@ -67,6 +67,19 @@ export interface RosterSeat<Meta> extends Omit<RosterGuard<Meta>, "end"> {
    */
   end(): Promise<boolean>;
 }
+
+/** The error of a `resume` that is refused for good. The client should log in only when its player asks for that. */
+export type ResumeRefusal = HeadcountError & {
+  code: "NOTRESUMED";
+  /**
+   * - `requested`: its player was kicked within the last hour.
+   * - `replaced`: an exclusive login has replaced it within the last hour, or its player has another in this exclusive roster.
+   * - `seatLost`: it has lost its seat during the call.
+   * - `expired`: it has ended otherwise, has been away for too long, or is unknown.
+   */
+  reason: "requested" | "replaced" | "seatLost" | "expired";
+  kickReason: string | undefined;
+};
 
 export interface RosterOptions<Meta> extends ValueOptions<Meta> {
   /**
@@ -173,7 +186,47 @@ export class Roster<Meta = unknown> {
   ): Promise<RosterSeat<Meta> | null> {
     const start = (call: number) => native.tryTrack(this.#roster, key, encode(meta), limit, call);
     const session = await this.#track(key, options, start);
-    if (!session) return null;
+    return session && this.#withConfirmedEnd(session);
+  }
+
+  /**
+   * Takes over the session that a `token` names, on any server, and resolves with its new guard and its metadata. Call it
+   * when a client reconnects by itself: a login starts a visit, and a reconnect can neither start one nor end another.
+   *
+   * The session may be away or connected. It keeps its metadata, its seat, its token and the time of its login. Its previous
+   * guard's `ended` resolves with `"resumed"`. Of simultaneous calls, exactly one guard remains. After an abort, the
+   * session is unchanged or away.
+   *
+   * It rejects with a {@link ResumeRefusal} if the visit is over. After any other error, the client can try again.
+   */
+  async resume(
+    key: string,
+    token: string,
+    options: RosterTrackOptions = {},
+  ): Promise<{ guard: RosterSeat<Meta>; meta: Meta | null }> {
+    let meta: Meta | null = null;
+    const accept = (result: NativeValue): void => {
+      if (Array.isArray(result)) throw refusal(result as string[]);
+      if (typeof result === "string") meta = this.#decodeMeta(fromJson(result));
+    };
+    const session = await this.#track(key, options, (call) => native.resume(this.#roster, key, token, call), accept);
+    if (!session) throw createError("CLOSED", "this node has left the cluster");
+    return { guard: this.#withConfirmedEnd(session), meta };
+  }
+
+  /**
+   * Stores one value for the whole roster, such as a party's mode, which `node.rosters` lists. It can have up to
+   * 4 KiB of JSON, and the last write wins. It rejects with `EMPTYROSTER` if the roster has no session. The info is deleted when no session
+   * can return, and a later roster of this name does not inherit it.
+   */
+  async setInfo(info: unknown, options: CallOptions = {}): Promise<void> {
+    await untilAborted(
+      options.signal,
+      this.#query((call) => native.setRosterInfo(this.#roster, encode(info), call)),
+    );
+  }
+
+  #withConfirmedEnd(session: RosterGuard<Meta>): RosterSeat<Meta> {
     const endSession = session.end.bind(session);
     const confirm = async (): Promise<boolean> => {
       try {
@@ -191,14 +244,17 @@ export class Roster<Meta = unknown> {
     return Object.assign(session, { end });
   }
 
+  /** Only a resume has `accept`. Its session lingers also if the call is aborted. */
   async #track(
     key: string,
     options: RosterTrackOptions,
     start: (call: number) => NativeValue,
+    accept?: (result: NativeValue) => void,
   ): Promise<RosterGuard<Meta> | null> {
     let hasResolved = false;
     const lingering = {
-      mayLinger: () => hasResolved,
+      accept,
+      mayLinger: () => hasResolved || accept !== undefined,
       endDropped: (reference: string) => native.endDropped(this.#roster, key, reference),
     };
     const session = await this.#dispatcher.signals.run(options.signal, (scope) =>
@@ -319,22 +375,16 @@ export class Roster<Meta = unknown> {
   }
 
   #decodeSessions(sessions: RosterSession<unknown>[]): RosterSession<Meta>[] {
-    if (this.#parse) for (const session of sessions) session.meta = this.#parseMeta(session.meta);
+    if (this.#parse) for (const session of sessions) session.meta = parseOrWarn(session.meta, this.#parse, this.name);
     return sessions as RosterSession<Meta>[];
   }
 
-  /** An event without metadata is no failure of `parse`. */
   #decodeMeta(meta: unknown): Meta | null {
-    return this.#parse && meta !== null ? this.#parseMeta(meta) : (meta as Meta | null);
+    return parseStored(meta, this.#parse, this.name);
   }
+}
 
-  #parseMeta(meta: unknown): Meta | null {
-    const parse = this.#parse;
-    try {
-      return parse?.(meta) ?? null;
-    } catch {
-      warnOfUndecodable("roster", this.name);
-      return null;
-    }
-  }
+function refusal([reason = "expired", kickReason]: string[]): HeadcountError {
+  const message = `the session cannot be resumed (${reason}); log in again only when the player asks for it`;
+  return Object.assign(createError("NOTRESUMED", message), { reason, kickReason });
 }

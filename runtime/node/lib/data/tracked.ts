@@ -6,6 +6,8 @@ import { type Data, type NativeValue, native } from "../native/index.js";
 import type { CallOptions, Handle } from "../handles.js";
 import { type Scope, untilAborted } from "../native/scope.js";
 
+const ENDED_MESSAGE = "this session has ended; track the player again";
+
 /** A session that is present in a topic until `end` is called. */
 export interface Tracked<Meta = Data> extends Handle {
   /** Replaces the session's metadata, and keeps its reference. Updates take effect in the order of the calls. */
@@ -18,13 +20,19 @@ export interface Tracked<Meta = Data> extends Handle {
  */
 export interface RosterGuard<Meta> extends Tracked<Meta> {
   /**
-   * Resolves when a `kick` or a later exclusive login has ended the session, when its seat was given away while this node
+   * Resolves when a `kick`, a later exclusive login or a `resume` has ended the session, when
+   * its seat was given away while this node
    * was paused or cut off, or when this node leaves or stops. Close the player's connection then. It
    * does not resolve after `end` or an abort.
    */
-  readonly ended: Promise<"requested" | "replaced" | "seatLost" | "nodeStopped">;
+  readonly ended: Promise<"requested" | "replaced" | "resumed" | "seatLost" | "nodeStopped">;
   /** The `reason` of the kick that has ended the session, once `ended` has resolved. */
   readonly kickReason: string | undefined;
+  /**
+   * Returns the text with which this session's client can `resume` it. It stays the same through resumes, and reveals neither
+   * a server nor a time. It is no credential. After `end` or an abort, its first call fails with `CLOSED`.
+   */
+  token(): string;
 }
 
 type EndReason = Awaited<RosterGuard<unknown>["ended"]>;
@@ -37,6 +45,8 @@ export interface Lingering {
   mayLinger(): boolean;
   /** Ends a session that lingers since an abort. */
   endDropped(reference: string): void;
+  /** Gets the native result of the call, and throws if that is a refusal. */
+  accept?: ((result: NativeValue) => void) | undefined;
 }
 
 /** `end` and `update` are its own properties, so they work without `this`. */
@@ -47,8 +57,16 @@ class Session<Meta> implements RosterGuard<Meta> {
   readonly #awaitEnded: () => Promise<Eviction>;
   #kickReason: string | undefined;
   #ended: Promise<EndReason> | undefined;
+  readonly #readToken: () => string | null;
 
-  constructor(end: () => void, drop: () => void, update: Tracked<Meta>["update"], awaitEnded: () => Promise<Eviction>) {
+  constructor(
+    readToken: () => string | null,
+    end: () => void,
+    drop: () => void,
+    update: Tracked<Meta>["update"],
+    awaitEnded: () => Promise<Eviction>,
+  ) {
+    this.#readToken = readToken;
     this.#drop = drop;
     this.end = end;
     this.update = update;
@@ -70,6 +88,12 @@ class Session<Meta> implements RosterGuard<Meta> {
   get kickReason(): string | undefined {
     return this.#kickReason;
   }
+
+  token(): string {
+    const token = this.#readToken();
+    if (token === null) throw createError("CLOSED", ENDED_MESSAGE);
+    return token;
+  }
 }
 
 /**
@@ -89,6 +113,8 @@ export async function track<Meta>(
   let calls: Set<number> | undefined;
   let isEnded = false;
   let dropped: string | null = null;
+  let token: string | null = null;
+  const readToken = (): string | null => (token ??= native.sessionToken(session));
 
   const release = (lingers: boolean): void => {
     isEnded = true;
@@ -123,7 +149,7 @@ export async function track<Meta>(
   );
   const write = async (meta: Meta): Promise<void> => {
     dispatcher.throwIfClosed();
-    if (isEnded) throw createError("CLOSED", "this session has ended; track the player again");
+    if (isEnded) throw createError("CLOSED", ENDED_MESSAGE);
     const call = nextCallId();
     if (native.updateTracked(handle, session, encode(meta), call) === undefined) await waitFor(call);
   };
@@ -138,14 +164,21 @@ export async function track<Meta>(
       eviction = ["nodeStopped"];
     }
     // A signal that outlives the session must not keep it.
-    if (scope && !isEnded && eviction?.[0] !== "nodeStopped") release(false);
+    if (scope && !isEnded && eviction?.[0] !== "nodeStopped") {
+      readToken();
+      release(false);
+    }
     return eviction ?? new Promise(() => undefined);
   };
 
   scope?.add(abort);
   try {
-    if ((start(session) ?? (await dispatcher.waitFor(session))) !== false)
-      return lingering ? new Session(end, abort, update, awaitEnded) : { end, update, [Symbol.dispose]: end };
+    const result = start(session) ?? (await dispatcher.waitFor(session));
+    lingering?.accept?.(result);
+    if (result !== false)
+      return lingering
+        ? new Session(readToken, end, abort, update, awaitEnded)
+        : { end, update, [Symbol.dispose]: end };
   } catch (error) {
     end();
     // Unlike other unconfirmed writes, the session has been removed again.

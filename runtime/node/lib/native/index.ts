@@ -130,6 +130,13 @@ export interface Native {
     meta: string,
     call: number,
   ): boolean | undefined;
+  resume(roster: RosterName, key: string, token: string, call: number): NativeValue;
+  sessionToken(session: number): string | null;
+  setRosterInfo(roster: RosterName, info: string, call: number): string | undefined;
+  listing(prefix: RosterName, name: string, call: number): string | undefined;
+  listings(prefix: RosterName, call: number): string | undefined;
+  listingPage(prefix: RosterName, after: string | undefined, size: number, call: number): string | undefined;
+  watchListings(prefix: RosterName, stream: number): void;
   endDropped(roster: RosterName, key: string, reference: string): void;
   rosterKick(roster: RosterName, key: string, reason: string, call: number): string | undefined;
   watchOffline(roster: RosterName, afterMs: number, stream: number): void;

@@ -233,3 +233,59 @@ test("bad options are refused", async () => {
       { code: "BADOPTION" },
     );
 });
+
+test("a resume keeps the metadata, the seat and the token, and ends the old guard", async () => {
+  const [here, there] = [a, b].map((node) => node.roster("resumed", { reconnectWindow: LONG_MS }));
+  const old = await here.tryTrack("ann", { level: 7 }, 1);
+  const token = old.token();
+  const evicted = await there.resume("ann", token, { signal: new AbortController().signal });
+  const connection = new AbortController();
+  const { guard, meta } = await there.resume("ann", token, { signal: connection.signal });
+  assert.deepEqual([meta, guard.token(), await old.ended], [{ level: 7 }, token, "resumed"]);
+  assert.deepEqual([await evicted.guard.ended, evicted.guard.token()], ["resumed", token]);
+  await guard.update({ level: 8 });
+  connection.abort();
+  await until(async () => (await here.get("ann"))[0]?.away);
+  assert.equal(await here.tryTrack("bob", 0, 1), null);
+
+  const aborted = new AbortController();
+  const resuming = here.resume("ann", token, { signal: aborted.signal });
+  aborted.abort();
+  await assert.rejects(resuming, { name: "AbortError" });
+  const last = await here.resume("ann", token);
+  assert.deepEqual([last.meta, await last.guard.end()], [{ level: 8 }, true]);
+  assert.throws(() => last.guard.token(), { code: "CLOSED" });
+  assert.ok(await there.tryTrack("bob", 0, 1));
+});
+
+test("a refused resume tells why", async () => {
+  const [here, there] = [a, b].map((node) => node.roster("refused", { reconnectWindow: LONG_MS, exclusive: true }));
+  const [phone, desktop] = [(await here.track("ann", 1)).token(), (await there.track("ann", 2)).token()];
+  await assert.rejects(here.resume("ann", phone), { code: "NOTRESUMED", reason: "replaced" });
+  await here.kick("ann", { reason: "cheating" });
+  await assert.rejects(there.resume("ann", desktop), { reason: "requested", kickReason: "cheating" });
+  await assert.rejects(here.resume("ann", "anything"), { reason: "expired" });
+  await assert.rejects(here.resume("ann", undefined), { code: "BADOPTION" });
+});
+
+test("rosters are listed, paged and watched with their counts and info", async () => {
+  const [party, parties] = [a.roster("party:1"), b.rosters("party:", { parse: ({ mode }) => mode })];
+  await assert.rejects(party.setInfo({}), { code: "EMPTYROSTER" });
+  await assert.rejects(party.setInfo(), { code: "BADOPTION" });
+  const updates = [];
+  const watch = await parties.watch((update) => updates.push(update));
+  assert.equal(updates[0].snapshot, true);
+  const ann = await party.track("ann", null);
+  await a.roster("party:2").track("bob", null);
+  await party.setInfo({ mode: "ranked" });
+  await until(() => updates.at(-1).rosters["party:1"]?.info === "ranked");
+  const ranked = { count: 1, info: "ranked" };
+  assert.deepEqual([await parties.get("party:1"), await parties.get("party:3")], [ranked, null]);
+  assert.deepEqual({ ...(await parties.list()) }, { "party:1": ranked, "party:2": { count: 1, info: null } });
+  const { next } = await parties.page({ size: 1 });
+  assert.deepEqual(Object.keys((await parties.page({ after: next })).rosters), ["party:2"]);
+  ann.end();
+  await until(() => updates.at(-1).gone.includes("party:1"));
+  assert.equal(updates.at(-1).count, 1);
+  watch.end();
+});

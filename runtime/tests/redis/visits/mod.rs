@@ -4,6 +4,7 @@ mod checker;
 mod declared_keys;
 mod faulty_redis;
 mod npm;
+mod resumes;
 mod servers;
 
 use std::collections::BTreeMap;

@@ -57,9 +57,9 @@ fn extra_keys(world: &World, server: &str) -> BTreeSet<String> {
                 keys.insert(key.into_owned());
             }
         }
-        // An order that names a replaced session expires after an hour, by its own time. Any other order is a leak.
+        // An order that names a replaced session or its visit expires after an hour. A kick's has a colon.
         let orders = presence.hgetall(ORDERS).await.unwrap();
-        if (orders.iter()).all(|(field, _)| field.iter().all(u8::is_ascii_hexdigit)) {
+        if (orders.iter()).all(|(field, _)| !field.contains(&b':')) {
             keys.remove(ORDERS);
         }
         keys

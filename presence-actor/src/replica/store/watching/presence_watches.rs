@@ -16,7 +16,7 @@ use crate::format::dot::OriginIx;
 use crate::pubsub::{Mailbox, MailboxEvent};
 use crate::replica::presences::keys::KEY_PREFIX;
 use crate::replica::store::accounting::owner_index::PresenceLocation;
-use crate::types::reserved_keys::RESERVED_PREFIX;
+use crate::types::reserved_keys::{RESERVED_PREFIX, ROSTER_INFO_KEY};
 
 /// What a stream follows.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -189,6 +189,7 @@ impl PresenceWatches {
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         key.starts_with(KEY_PREFIX) && (self.stale.is_some() || self.sessions.get(key).is_some())
             || key.starts_with(RESERVED_PREFIX) && self.observers.contains_key(key)
+            || key == ROSTER_INFO_KEY && !self.counts.is_empty()
     }
 
     /// Reports that a field, or with `None` the whole key, is about to change. A stream that is
@@ -200,6 +201,9 @@ impl PresenceWatches {
         let event = || field.cloned().map_or(Invalidation::All, Invalidation::One);
         for queue in self.observers.get(key).into_iter().flatten() {
             queue.push(event());
+        }
+        if key == ROSTER_INFO_KEY {
+            return self.invalidate_info(field);
         }
         if !key.starts_with(KEY_PREFIX) {
             return;
@@ -225,6 +229,15 @@ impl PresenceWatches {
 
     pub(crate) fn take_stale(&mut self) -> Vec<StaleEntry> {
         self.stale.as_mut().map_or_default(std::mem::take)
+    }
+
+    fn invalidate_info(&mut self, topic: Option<&Blob>) {
+        if let Some(topic) = topic {
+            return self.invalidate_counts(topic);
+        }
+        for queue in self.counts.values().flat_map(BTreeMap::values) {
+            self.missed += queue.push(Invalidation::All) as u64;
+        }
     }
 
     /// Reports that a topic's counts have changed.

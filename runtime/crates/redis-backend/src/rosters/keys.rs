@@ -4,10 +4,10 @@
 //! |---|---|
 //! | `r:<roster>` | A hash from each player to their [record](super::record). |
 //! | `m:<roster>` | Its offline marks, with the fields and values that they have in a cluster. |
-//! | `counts`, `names` | A hash from each roster to its players and sessions, and a sorted set of those names. |
+//! | `counts`, `names` | A hash from each roster to its players, sessions and info, and a sorted set of those names. |
 //! | `deadlines` | The sessions that are away, scored by their deadline. |
-//! | `orders`, `quits` | The times of recent kicks and replacements, and of recent calls of `end`, by player. |
-//! | `reasons` | A hash with the reasons of those kicks. |
+//! | `orders`, `quits` | The times of recent kicks, replacements and resumes, and of recent calls of `end`, by player. |
+//! | `reasons` | A hash with the reasons of those kicks, and the causes of the visits that they have ended. |
 //! | `processes` | A hash from each process to the origin of its lease, or to nothing during its sweep. |
 //! | `own:<process>` | A hash from each of its references to that session's roster and player. |
 //! | `state` | The epoch, when it settles, the latest version, and each process's write number. |

@@ -189,7 +189,7 @@ impl Rosters {
             keys: Keys::new(key_prefix),
             process,
             settling_time,
-            write_script: script!("lua/records.lua", "lua/write.lua"),
+            write_script: script!("lua/records.lua", "lua/info.lua", "lua/write.lua"),
             read_script: script!("lua/read.lua"),
             maintenance_script: script!("lua/maintain.lua"),
             move_marks_script: PreparedScript::new(include_str!("lua/move_marks.lua")),

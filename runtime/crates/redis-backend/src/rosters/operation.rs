@@ -3,11 +3,13 @@
 //! | action | effect |
 //! |---|---|
 //! | `login` | Adds a session unless the roster is full, and replaces its player's exclusive ones. |
+//! | `resume` | Adds a session in the place of another of its visit. |
 //! | `update` | Replaces the metadata. If the session is missing, it is a `restore`. |
-//! | `restore` | Writes a session again, unless it was kicked or replaced, or its seat is taken. |
+//! | `restore` | Writes a session again, unless it was kicked, replaced or resumed, or its seat is taken. |
 //! | `depart` | Makes a session away or removes it, and writes its end mark. |
 //! | `supersede`, `quit` | End a player's sessions that are away, for a login or for `end`. |
 //! | `kick` | Ends all of a player's sessions. |
+//! | `info` | Replaces the info of a roster that has a session. |
 //! | `sweep`, `expire` | End a session that has lost its server, or whose window is over. |
 //! | `forget` | Removes a session that only old data has, with its mark. |
 //! | `convert` | Adds a session of release 0.1. |
@@ -38,11 +40,12 @@ pub(super) struct Operation {
 pub(super) enum Outcome {
     Done,
     NoSeat,
-    /// No seat can be decided yet. The reply's number is the wait in microseconds.
+    /// The rosters have not settled. The reply's number is the wait in microseconds.
     Unsettled,
     Kicked,
     Replaced,
     Missing,
+    Resumed,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -164,6 +167,7 @@ impl Reply {
             Value::Int(3) => Outcome::Kicked,
             Value::Int(4) => Outcome::Replaced,
             Value::Int(5) => Outcome::Missing,
+            Value::Int(6) => Outcome::Resumed,
             error => {
                 let message = reply::bulk(error)?.unwrap_or_default();
                 return Err(RedisFault::from_message(&String::from_utf8_lossy(&message)));

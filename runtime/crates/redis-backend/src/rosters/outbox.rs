@@ -1,7 +1,7 @@
 //! The writes of rosters that wait to be sent, in the order of their calls. It performs no IO.
 //!
 //! A write names a session rather than its content, so one that has failed can simply be queued again.
-//! Repairs fill the room that calls leave in a batch, and requests for seats wait for their end.
+//! Repairs fill the room that calls leave in a batch, and requests for seats and changes of info wait for their end.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -33,7 +33,7 @@ const QUIT_LIFETIME: Duration = Duration::from_mins(10);
 pub(super) struct Outbox {
     pub(super) sessions: OwnSessions,
     queue: VecDeque<Write>,
-    /// Requests for seats that wait until the rosters have settled.
+    /// The writes that wait until the rosters have settled.
     held: VecDeque<Write>,
     pub(super) settles_at: Option<Instant>,
     /// Removals of what old data has brought back, and orders that it lacks. They precede `restores`.
@@ -70,6 +70,8 @@ pub(super) enum Change {
     SetMeta(StoredRef),
     Synchronize(StoredRef),
     Check(StoredRef),
+    /// A roster's new info.
+    Info(Operation),
     /// With its reason.
     Kick(Subject, Bytes),
     /// With a reference, it applies only if that session is away.
@@ -174,7 +176,7 @@ impl Outbox {
             return Some(write);
         }
         while let Some(write) = self.queue.pop_front() {
-            if may_seat || !matches!(write.change, Change::Seat(_)) {
+            if may_seat || !matches!(write.change, Change::Seat(_) | Change::Info(_)) {
                 return Some(write);
             }
             self.held.push_back(Write {
@@ -196,14 +198,16 @@ impl Outbox {
             Change::Update(reference) | Change::SetMeta(reference) => sessions.update(*reference),
             Change::Synchronize(reference) => sessions.synchronize(*reference, now),
             Change::Check(reference) => self.check(*reference, now),
-            Change::Kick(..) | Change::Once(_) if is_withdrawn => None,
+            Change::Kick(..) | Change::Info(_) | Change::Once(_) if is_withdrawn => None,
             Change::Kick(subject, reason) => {
                 Some(order("kick", subject, None, None).arg(reason.clone()))
             }
             Change::Quit(subject, dropped) => {
                 Some(order("quit", subject, *dropped, None).number(micros(now - write.queued_at)))
             }
-            Change::Once(operation) | Change::Idempotent(operation) => Some(operation.clone()),
+            Change::Info(operation) | Change::Once(operation) | Change::Idempotent(operation) => {
+                Some(operation.clone())
+            }
         };
         let Some(operation) = operation else {
             write.answer(Ok(None));
@@ -224,14 +228,6 @@ impl Outbox {
         match &write.change {
             Change::Login(reference) | Change::Seat(reference) => {
                 self.sessions.handle_login(*reference, reply);
-                if reply.outcome == Outcome::Unsettled {
-                    self.settles_at = Some(now.instant + Duration::from_micros(reply.number));
-                    let index = self
-                        .held
-                        .partition_point(|it| it.queued_at <= write.queued_at);
-                    self.held.insert(index, write);
-                    return None;
-                }
             }
             Change::Synchronize(reference) if sent.is_departure => {
                 self.sessions.handle_departure(*reference, reply);
@@ -251,7 +247,17 @@ impl Outbox {
                 let order = order("quit", subject, None, Some(reply.time - reply.number));
                 self.orders.push((now.instant + QUIT_LIFETIME, order));
             }
-            Change::Quit(..) | Change::Check(_) | Change::Once(_) | Change::Idempotent(_) => {}
+            Change::Quit(..)
+            | Change::Check(_)
+            | Change::Info(_)
+            | Change::Once(_)
+            | Change::Idempotent(_) => {}
+        }
+        if reply.outcome == Outcome::Unsettled {
+            self.settles_at = Some(now.instant + Duration::from_micros(reply.number));
+            let index = (self.held).partition_point(|it| it.queued_at <= write.queued_at);
+            self.held.insert(index, write);
+            return None;
         }
         Some(write)
     }
@@ -365,6 +371,7 @@ impl Write {
             | Change::Seat(_)
             | Change::Update(_)
             | Change::Check(_)
+            | Change::Info(_)
             | Change::Kick(..)
             | Change::Once(_) => false,
         }

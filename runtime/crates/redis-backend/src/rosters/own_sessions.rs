@@ -18,12 +18,13 @@ use tokio::time::Instant;
 
 use super::keys::{Subject, split_reference};
 use super::operation::{Operation, Outcome, Reply};
+use super::record;
 
 /// Another node may end a window this much earlier, by Redis' clock.
 const DEADLINE_TOLERANCE: Duration = Duration::from_secs(1);
 
-/// The notice of a kick, which its reason follows.
-const KICKED: &[u8] = b"kicked";
+/// The notice of a roster's info, which follows with its time.
+const INFO: &[u8] = b"info";
 
 #[derive(Debug, Default)]
 pub(super) struct OwnSessions {
@@ -39,6 +40,8 @@ pub(crate) struct SessionRequest {
     pub(crate) meta: Bytes,
     /// The number of players above which it gets no seat.
     pub(crate) limit: Option<usize>,
+    /// The session that it resumes.
+    pub(crate) predecessor: Option<StoredRef>,
 }
 
 /// A moment by this process's clock, and an upper bound of it by Redis', in microseconds.
@@ -59,6 +62,8 @@ struct Session {
     is_lost: bool,
     eviction: Arc<SetOnce<Eviction>>,
     departure: Option<Departure>,
+    /// The latest info of its roster that it has received, or nothing.
+    info: Bytes,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,9 +115,11 @@ impl OwnSessions {
     ) -> Arc<SetOnce<Eviction>> {
         let eviction = Arc::new(SetOnce::new());
         let session = Session {
+            // A resume whose caller is gone must not end the visit.
+            window: (request.predecessor).and(SessionOptions::of(reference).window()),
             request,
             login: LoginState::Unsent,
-            window: None,
+            info: Bytes::new(),
             is_meta_queued: false,
             is_lost: false,
             eviction: Arc::clone(&eviction),
@@ -267,7 +274,10 @@ impl OwnSessions {
     pub(super) fn login(&mut self, reference: StoredRef) -> Option<Operation> {
         let session = self.connected(reference).ok()?;
         session.login = LoginState::Sent;
-        Some(session.operation("login", reference))
+        Some(match session.request.predecessor {
+            Some(it) => (session.operation("resume", reference)).arg(it.digits().to_vec()),
+            None => session.operation("login", reference),
+        })
     }
 
     /// It is also sent after the session's end, if that is still behind it in the queue.
@@ -285,7 +295,8 @@ impl OwnSessions {
         let session = self.sessions.get_mut(&reference)?;
         let time = session.login_time();
         let Some(departure) = &mut session.departure else {
-            return Some(session.operation("restore", reference).number(time?));
+            let operation = session.operation("restore", reference).number(time?);
+            return Some(operation.arg(session.info.clone()));
         };
         let mode = match departure.progress {
             _ if session.is_lost && !departure.is_abandoned => "restore",
@@ -312,7 +323,12 @@ impl OwnSessions {
                 .number(since)
                 .number(micros(now - instant))
                 .number(micros(window))
-                .arg(cause),
+                .arg(cause)
+                .arg(if mode == "restore" {
+                    session.info.clone()
+                } else {
+                    Bytes::new()
+                }),
         )
     }
 
@@ -347,6 +363,12 @@ impl OwnSessions {
             return;
         };
         match reply.outcome {
+            Outcome::Done if session.request.predecessor.is_some() => {
+                session.login = LoginState::Confirmed {
+                    time: reply.number,
+                    has_away_siblings: false,
+                };
+            }
             Outcome::Done => {
                 session.login = LoginState::Confirmed {
                     time: reply.time,
@@ -358,6 +380,7 @@ impl OwnSessions {
             | Outcome::NoSeat
             | Outcome::Kicked
             | Outcome::Replaced
+            | Outcome::Resumed
             | Outcome::Missing => {
                 self.sessions.remove(&reference);
             }
@@ -375,6 +398,7 @@ impl OwnSessions {
         let reason = match outcome {
             Outcome::Kicked => DisconnectReason::Requested,
             Outcome::Replaced => DisconnectReason::Replaced,
+            Outcome::Resumed => DisconnectReason::Resumed,
             Outcome::NoSeat => DisconnectReason::SeatLost,
             Outcome::Done | Outcome::Unsettled | Outcome::Missing => {
                 if let Ok(session) = self.connected(reference) {
@@ -416,20 +440,20 @@ impl OwnSessions {
     /// must be synchronized.
     pub(super) fn handle_notice(&mut self, notice: &Bytes, now: Moment) -> Option<StoredRef> {
         let (reference, what) = split_reference(notice)?;
-        let (what, kick_reason) = what
-            .strip_prefix(KICKED)
-            .map_or((&what[..], &[][..]), |it| (KICKED, it));
         let session = self.sessions.get_mut(&reference)?;
+        if let Some(info) = what.strip_prefix(INFO) {
+            // A reply can overtake a message.
+            if record::info_time(info) > record::info_time(&session.info) {
+                session.info = Bytes::copy_from_slice(info);
+            }
+            return None;
+        }
         let Some(departure) = &mut session.departure else {
-            let is_evicted = match what {
-                KICKED => self.evict(reference, Eviction::kick(kick_reason), now),
-                b"replaced" => self.evict(reference, DisconnectReason::Replaced.into(), now),
-                // The others are about the time for which its server was taken for lost.
-                _ => false,
-            };
-            return is_evicted.then_some(reference);
+            // The other notices are about the time for which its server was taken for lost.
+            let eviction = Eviction::parse(&what)?;
+            return self.evict(reference, eviction, now).then_some(reference);
         };
-        match what {
+        match &what[..] {
             b"handled" if departure.progress == Progress::Stored => {
                 departure.cause = None;
                 if !departure.is_listed && !session.is_lost {
@@ -438,7 +462,7 @@ impl OwnSessions {
                 return None;
             }
             b"handled" => {}
-            KICKED => {
+            _ if is_kick_notice(notice) => {
                 departure.cause = departure.cause.map(|_| Cause::Ended);
                 self.end_window(reference);
             }
@@ -485,9 +509,11 @@ impl Session {
             subject,
             meta,
             limit,
+            predecessor,
         } = &self.request;
+        let flags = flags(reference) + predecessor.map_or("", |_| "R");
         let operation = Operation::new(action, subject, Some(reference));
-        let operation = operation.arg(flags(reference)).arg(meta.clone());
+        let operation = operation.arg(flags).arg(meta.clone());
         operation.number(limit.map(|it| it as u64))
     }
 }
@@ -504,7 +530,8 @@ pub(super) fn flags(reference: StoredRef) -> String {
 }
 
 pub(super) fn is_kick_notice(notice: &Bytes) -> bool {
-    split_reference(notice).is_some_and(|(_, what)| what.starts_with(KICKED))
+    let eviction = split_reference(notice).and_then(|(_, what)| Eviction::parse(&what));
+    eviction.is_some_and(|it| it.reason == DisconnectReason::Requested)
 }
 
 pub(super) fn micros(time: Duration) -> u64 {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::Stream;
 use headcount_cluster::platform::executor::{sleep, timeout_at};
 use headcount_presence::Present;
-use headcount_presence::internal::StoredRef;
+use headcount_presence::internal::{Eviction, StoredRef, TopicListing, VisitSession};
 use redis::Value;
 use tokio::time::Instant;
 
@@ -69,6 +69,41 @@ impl Backend {
         let mut page = self.read_players(roster, player.as_slice()).await?;
         let sessions = page.entries.pop().map_or_default(|it| record::parse(&it.1));
         Ok((sessions, page.players))
+    }
+
+    /// The same sessions, with their visits.
+    pub(crate) async fn read_visits(
+        &self,
+        roster: &[u8],
+        player: &[u8],
+    ) -> Result<Vec<VisitSession>> {
+        self.await_sent().await?;
+        let mut page = self.read_players(roster, &[player]).await?;
+        Ok((page.entries.pop()).map_or_default(|it| record::parse_visits(&it.1)))
+    }
+
+    /// What has ended a player's visit, as `write.lua` stores it.
+    pub(crate) async fn read_cause(
+        &self,
+        subject: &Subject,
+        visit: &str,
+    ) -> Result<Option<Eviction>> {
+        let mut read = redis::cmd("HGET");
+        read.arg(self.rosters.keys.named("reasons"));
+        read.arg([b"v", visit.as_bytes(), &subject.encode()].concat());
+        Ok(reply::bulk(self.link.query(&read).await?)?.and_then(|it| Eviction::parse(&it)))
+    }
+
+    /// One roster's listing. It follows this node's earlier writes.
+    pub(crate) async fn read_listing(&self, roster: &[u8]) -> Result<Option<TopicListing>> {
+        self.await_sent().await?;
+        let bound = [b"[", roster].concat();
+        let range = |it: ScriptCall| it.arg("counts").arg(roster).arg(&bound).arg(&bound);
+        let mut page = self.read(self.rosters.keys.named("names"), range).await?;
+        Ok(page
+            .entries
+            .pop()
+            .and_then(|it| record::parse_listing(&it.1)))
     }
 
     pub(crate) async fn count_marks(&self, roster: &[u8]) -> Result<usize> {

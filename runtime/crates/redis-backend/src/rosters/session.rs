@@ -1,4 +1,4 @@
-//! The calls that write rosters: a session's login, updates and end, kicks, and offline marks.
+//! The calls that write rosters: a session's login, updates and end, kicks, info, and offline marks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use headcount_presence::api::track::{Ending, TrackedEntry};
 use headcount_presence::internal::{Eviction, Mark, StoredRef, session_field, topic_key};
-use headcount_presence::{Error, PresenceRef, Result, Tracked};
+use headcount_presence::{DisconnectReason, Error, PresenceRef, Result, Tracked};
 use tokio::sync::{SetOnce, oneshot};
 
 use super::keys::Subject;
@@ -28,7 +28,7 @@ struct RedisEntry {
 }
 
 impl RedisPresence {
-    /// Writes a session. `None` if it gets no seat.
+    /// Writes a session. `None` if it gets no seat, or if the one that it resumes is missing.
     pub(crate) async fn log_in(
         &self,
         reference: StoredRef,
@@ -41,9 +41,10 @@ impl RedisPresence {
             .check_topic_key(&topic_key(&request.subject.roster))?;
         self.check_session(reference, &player, &request.meta)?;
         self.await_earlier_removals().await?;
-        let change = match request.limit {
-            Some(_) => Change::Seat(reference),
-            None => Change::Login(reference),
+        let change = if request.limit.is_some() && request.predecessor.is_none() {
+            Change::Seat(reference)
+        } else {
+            Change::Login(reference)
         };
         let eviction = backend
             .rosters
@@ -60,6 +61,9 @@ impl RedisPresence {
         // A leave ends only the sessions that exist when it begins.
         backend.check_open()?;
         let reply = backend.rosters.write(change).await?.ok_or(Error::Closed)?;
+        if reply.outcome == Outcome::Replaced {
+            return Err(Eviction::from(DisconnectReason::Replaced).refusal());
+        }
         Ok((reply.outcome == Outcome::Done).then(|| Tracked::from_entry(reference, entry)))
     }
 
@@ -87,6 +91,19 @@ impl RedisPresence {
             ))
             .await?;
         Ok(reply.ok_or(Error::Closed)?.number as usize)
+    }
+
+    /// Replaces the info of a roster that has a session.
+    pub async fn set_roster_info(&self, topic: &[u8], info: &[u8]) -> Result<()> {
+        let backend = self.begin_write()?;
+        backend.limits.check_topic_key(&topic_key(topic))?;
+        self.await_earlier_removals().await?;
+        let operation = Operation::new("info", &Subject::new(topic, b""), None);
+        let change = Change::Info(operation.arg(Bytes::copy_from_slice(info)));
+        let reply = backend.rosters.write(change).await?.ok_or(Error::Closed)?;
+        (reply.outcome == Outcome::Done)
+            .then_some(())
+            .ok_or(Error::EmptyRoster)
     }
 
     /// Writes or removes a player's mark in the background, unless it no longer has the value `old`.

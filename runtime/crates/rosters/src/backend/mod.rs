@@ -14,8 +14,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
-use headcount_presence::internal::{Blob, Login, Mark, SessionOptions, StoredRef};
-use headcount_presence::{ClusterPresence, Presence, Present, Result, Tracked};
+use headcount_presence::internal::{
+    Blob, Eviction, Login, Mark, SessionOptions, StoredRef, TopicListing, VisitId, VisitSession,
+};
+use headcount_presence::{ClusterPresence, CountUpdates, Presence, Present, Result, Tracked};
 
 use self::cluster::ClusterBackend;
 #[cfg(feature = "redis")]
@@ -71,8 +73,20 @@ backend! {
         fn track(visit: Visit<'_>, meta: &[u8], options: SessionOptions) -> Result<(Login, Tracked)>;
         /// The same, unless the roster has `limit` other players.
         fn take_seat(visit: Visit<'_>, meta: Bytes, options: SessionOptions, limit: usize) -> Result<Option<(Login, Tracked)>>;
-        /// Makes an exclusive login replace the earlier ones, and waits until a later one would replace it.
-        fn order_login(visit: Visit<'_>, reference: StoredRef) -> Result<()>;
+        /// Writes the successor of a session, unless that is no longer there.
+        fn resume(visit: Visit<'_>, previous: &VisitSession, options: SessionOptions, limit: Option<usize>) -> Result<Option<(Login, Tracked)>>;
+        /// Makes an exclusive or resumed session replace the earlier ones, and waits until a later one would replace it.
+        fn order_login(visit: Visit<'_>, id: VisitId, reference: StoredRef) -> Result<()>;
+        fn visit_sessions(visit: Visit<'_>) -> Result<Vec<VisitSession>>;
+        /// The kick or the login that has ended the visit with this name.
+        fn visit_end(visit: Visit<'_>, name: &str) -> Result<Option<Eviction>>;
+        /// Waits for what other servers have written. Fails if one may have a session that this one lacks.
+        fn fetch_sessions(window: Duration) -> Result<()>;
+        fn set_info(roster: &str, info: &[u8]) -> Result<()>;
+        fn listing(roster: &str) -> Result<Option<TopicListing>>;
+        /// Up to `size` occupied rosters, in byte order.
+        fn listings(prefix: &str, after: Option<&[u8]>, size: usize) -> Result<Vec<(Bytes, TopicListing)>>;
+        fn watch_listings(prefix: &str) -> Result<CountUpdates>;
         fn update(connection: &Connection, meta: &[u8]) -> Result<()>;
         fn end(connection: &Connection) -> Result<()>;
         /// Returns the number of sessions that it has ended.
@@ -93,7 +107,7 @@ backend! {
         /// The time of the cluster or of Redis.
         fn now() -> WallMs;
         fn max_key_bytes() -> usize;
-        /// From now on, a kick, a later login or the loss of its seat reaches this session's guard.
+        /// From now on, a kick, a later login, a resume or the loss of its seat reaches this session's guard.
         fn add_guard(connection: &Arc<Connection>) -> ();
         fn remove_guard(connection: &Connection) -> ();
         /// Writes or removes a player's mark, unless it no longer has the value `old`.

@@ -1,12 +1,15 @@
 //! Rosters on Redis, whose scripts decide seats and end the sessions that a kick or a login replaces.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
-use headcount_presence::internal::{Blob, Login, Mark, SessionOptions, StoredRef};
-use headcount_presence::{ClusterPresence, Present, Result, Tracked};
+use headcount_presence::internal::{
+    Blob, Eviction, Login, Mark, SessionOptions, StoredRef, TopicListing, VisitId, VisitSession,
+};
+use headcount_presence::{ClusterPresence, CountUpdates, Present, Result, Tracked};
 use headcount_redis::RedisPresence;
 
 use super::{RosterBackend, Visit};
@@ -15,7 +18,7 @@ use crate::login_clock::LoginClock;
 
 pub(crate) struct RedisBackend {
     pub(super) presence: RedisPresence,
-    /// It only makes references unique, because Redis orders logins by their arrival.
+    /// It makes references unique, and orders the sessions of one visit. Redis orders logins by their arrival.
     clock: LoginClock,
 }
 
@@ -33,11 +36,15 @@ impl RedisBackend {
         meta: Bytes,
         options: SessionOptions,
         limit: Option<usize>,
+        predecessor: Option<StoredRef>,
     ) -> Result<Option<(Login, Tracked)>> {
-        let time = self.clock.next_time(self.presence.now(), None);
+        let floor = predecessor.and_then(StoredRef::login).map(|it| it.time);
+        let time = self.clock.next_time(self.presence.now(), floor);
         let login = Login { time, options };
         let names = (visit.roster.as_bytes(), visit.player.as_bytes());
-        let tracked = self.presence.track_login(names, meta, login, limit);
+        let tracked = self
+            .presence
+            .track_login(names, meta, login, limit, predecessor);
         Ok(tracked.await?.map(|it| (login, it)))
     }
 }
@@ -49,7 +56,7 @@ impl RosterBackend for Arc<RedisBackend> {
         meta: &[u8],
         options: SessionOptions,
     ) -> Result<(Login, Tracked)> {
-        let written = self.log_in(visit, Bytes::copy_from_slice(meta), options, None);
+        let written = self.log_in(visit, Bytes::copy_from_slice(meta), options, None, None);
         Ok(written.await?.expect("it has no limit"))
     }
 
@@ -60,11 +67,61 @@ impl RosterBackend for Arc<RedisBackend> {
         options: SessionOptions,
         limit: usize,
     ) -> Result<Option<(Login, Tracked)>> {
-        self.log_in(visit, meta, options, Some(limit)).await
+        self.log_in(visit, meta, options, Some(limit), None).await
     }
 
-    async fn order_login(&self, _: Visit<'_>, _: StoredRef) -> Result<()> {
+    async fn resume(
+        &self,
+        visit: Visit<'_>,
+        previous: &VisitSession,
+        options: SessionOptions,
+        limit: Option<usize>,
+    ) -> Result<Option<(Login, Tracked)>> {
+        let value = previous.visit.encode(&previous.meta).into();
+        (self.log_in(visit, value, options, limit, Some(previous.reference))).await
+    }
+
+    async fn order_login(&self, _: Visit<'_>, _: VisitId, _: StoredRef) -> Result<()> {
         Ok(())
+    }
+
+    async fn visit_sessions(&self, visit: Visit<'_>) -> Result<Vec<VisitSession>> {
+        (self
+            .presence
+            .visit_sessions(visit.roster.as_bytes(), visit.player.as_bytes()))
+        .await
+    }
+
+    async fn visit_end(&self, visit: Visit<'_>, name: &str) -> Result<Option<Eviction>> {
+        (self
+            .presence
+            .visit_end(visit.roster.as_bytes(), visit.player.as_bytes(), name))
+        .await
+    }
+
+    async fn fetch_sessions(&self, _: Duration) -> Result<()> {
+        Ok(())
+    }
+
+    async fn set_info(&self, roster: &str, info: &[u8]) -> Result<()> {
+        self.presence.set_roster_info(roster.as_bytes(), info).await
+    }
+
+    async fn listing(&self, roster: &str) -> Result<Option<TopicListing>> {
+        self.presence.listing(roster.as_bytes()).await
+    }
+
+    async fn listings(
+        &self,
+        prefix: &str,
+        after: Option<&[u8]>,
+        size: usize,
+    ) -> Result<Vec<(Bytes, TopicListing)>> {
+        self.presence.listings(prefix.as_bytes(), after, size).await
+    }
+
+    async fn watch_listings(&self, prefix: &str) -> Result<CountUpdates> {
+        self.presence.watch_presence_counts(prefix).await
     }
 
     async fn update(&self, connection: &Connection, meta: &[u8]) -> Result<()> {

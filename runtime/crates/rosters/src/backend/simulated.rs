@@ -1,13 +1,16 @@
 //! A cluster's rosters in a simulation, which records their calls, and may delay or fail them as Redis would.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::api::simulated_call::{SimulatedCall, fail_in_outage};
 use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
-use headcount_presence::internal::{Blob, Login, Mark, SessionOptions, StoredRef};
-use headcount_presence::{ClusterPresence, Present, Result, Tracked};
+use headcount_presence::internal::{
+    Blob, Eviction, Login, Mark, SessionOptions, StoredRef, TopicListing, VisitId, VisitSession,
+};
+use headcount_presence::{ClusterPresence, CountUpdates, Present, Result, Tracked};
 
 use super::cluster::ClusterBackend;
 use super::{RosterBackend, Visit};
@@ -68,8 +71,64 @@ impl RosterBackend for SimulatedBackend {
         Ok(seat.map(|tracked| (login, tracked)))
     }
 
-    async fn order_login(&self, visit: Visit<'_>, reference: StoredRef) -> Result<()> {
-        self.backend.order_login(visit, reference).await
+    async fn resume(
+        &self,
+        visit: Visit<'_>,
+        previous: &VisitSession,
+        options: SessionOptions,
+        limit: Option<usize>,
+    ) -> Result<Option<(Login, Tracked)>> {
+        let mut written = self.backend.resume(visit, previous, options, limit).await?;
+        if let Some((_, tracked)) = &mut written {
+            tracked.record_changes();
+        }
+        Ok(written)
+    }
+
+    async fn order_login(&self, visit: Visit<'_>, id: VisitId, reference: StoredRef) -> Result<()> {
+        self.backend.order_login(visit, id, reference).await
+    }
+
+    async fn visit_sessions(&self, visit: Visit<'_>) -> Result<Vec<VisitSession>> {
+        self.may_fail("resume", visit.roster).await?;
+        self.backend.visit_sessions(visit).await
+    }
+
+    async fn visit_end(&self, visit: Visit<'_>, name: &str) -> Result<Option<Eviction>> {
+        self.backend.visit_end(visit, name).await
+    }
+
+    async fn fetch_sessions(&self, window: Duration) -> Result<()> {
+        self.backend.fetch_sessions(window).await
+    }
+
+    async fn set_info(&self, roster: &str, info: &[u8]) -> Result<()> {
+        let mut call = SimulatedCall::new("set_info", false);
+        if self.has_delays {
+            call.draw_failure(false);
+        }
+        call.args(&[roster.as_bytes(), info]);
+        call.run(self.backend.set_info(roster, info)).await
+    }
+
+    async fn listing(&self, roster: &str) -> Result<Option<TopicListing>> {
+        self.may_fail("read", roster).await?;
+        self.backend.listing(roster).await
+    }
+
+    async fn listings(
+        &self,
+        prefix: &str,
+        after: Option<&[u8]>,
+        size: usize,
+    ) -> Result<Vec<(Bytes, TopicListing)>> {
+        self.may_fail("read", prefix).await?;
+        self.backend.listings(prefix, after, size).await
+    }
+
+    async fn watch_listings(&self, prefix: &str) -> Result<CountUpdates> {
+        self.may_fail("read", prefix).await?;
+        self.backend.watch_listings(prefix).await
     }
 
     async fn update(&self, connection: &Connection, meta: &[u8]) -> Result<()> {

@@ -20,7 +20,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::platform::executor;
 use headcount_presence::Result;
-use headcount_presence::internal::Cause;
+use headcount_presence::internal::{Cause, VisitId};
 use headcount_presence::simulation::{RecordKind, record};
 use serde::de::DeserializeOwned;
 
@@ -114,7 +114,8 @@ impl OfflineEvent {
     /// - after the loss of its server, if it had no [`reconnect_window`](super::Roster::reconnect_window),
     ///   or in a cluster if no handler ran within a minute of that window's end.
     pub fn meta<M: DeserializeOwned>(&self) -> Option<M> {
-        let meta = self.delivery.departure.meta.as_ref()?;
+        let departure = &self.delivery.departure;
+        let (_, meta) = VisitId::split(departure.reference, departure.meta.as_ref()?);
         self.handler.codec.decode(&self.handler.roster, meta)
     }
 

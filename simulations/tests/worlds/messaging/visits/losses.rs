@@ -185,10 +185,10 @@ fn a_kick_reaches_a_paused_server_and_its_order_expires() {
         };
         assert_eq!(world.on("n1", backdate), Ok(false));
         world.run_for(secs(1));
-        assert_eq!(
-            world.read("n0", async |it| it.exists("headcount:kicks:1").await),
-            Ok(0)
-        );
+        let order = async |it: headcount::ClusterPresence| {
+            it.hexists("headcount:kicks:1", "6:onlineann").await
+        };
+        assert_eq!(world.read("n0", order), Ok(false));
     });
 }
 

@@ -2,8 +2,10 @@
 
 mod checker;
 mod crowds;
+mod listings;
 mod losses;
 mod replacements;
+mod resumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -117,6 +119,7 @@ fn sit(
 fn assert_nothing_is_left(world: &mut World) {
     let keys = [
         "headcount:presence:table",
+        "headcount:presence:party",
         "headcount:linger:1",
         "headcount:offline:1:table",
     ];

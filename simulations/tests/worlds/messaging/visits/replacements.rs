@@ -124,7 +124,7 @@ fn an_exclusive_login_spares_a_session_that_is_not_exclusive() {
 
 #[test]
 #[ignore = "it simulates over an hour"]
-fn the_order_is_removed_after_an_hour() {
+fn the_orders_of_the_session_and_of_its_visit_are_removed_after_an_hour() {
     cluster().tick(Duration::from_millis(200)).run(|world| {
         world.start_all();
         let _old = log_in(world, "n2", "ann", OLD);
@@ -132,7 +132,7 @@ fn the_order_is_removed_after_an_hour() {
         let orders =
             |world: &World| world.read("n0", async |it| it.hlen("headcount:kicks:1").await);
         world.run_for(Duration::from_mins(59));
-        assert_eq!(orders(world), Ok(1));
+        assert_eq!(orders(world), Ok(2));
         world.run_for(Duration::from_mins(12));
         assert_eq!(orders(world), Ok(0));
     });

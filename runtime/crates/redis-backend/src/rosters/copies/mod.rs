@@ -19,8 +19,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::platform::executor::{sleep_until, timeout};
 use headcount_presence::api::track::{CopySource, LocalHash, LocalTopic};
-use headcount_presence::internal::{Blob, split_names};
-use headcount_presence::{CountUpdates, Error, LocalPresence, PresenceCount, Result};
+use headcount_presence::internal::{Blob, TopicListing, split_names};
+use headcount_presence::{CountUpdates, Error, LocalPresence, Result};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -126,14 +126,14 @@ impl Backend {
         Ok(hold.0.store.hash(Arc::clone(&hold) as _))
     }
 
-    pub(crate) async fn counts(self: &Arc<Self>, prefix: Bytes) -> Result<Vec<PresenceCount>> {
-        Ok(self
-            .load_whole(Table::Counts(prefix))
-            .await?
-            .0
-            .store
-            .counts()
-            .counts())
+    pub(crate) async fn listings(
+        self: &Arc<Self>,
+        prefix: Bytes,
+        after: Option<&[u8]>,
+        size: usize,
+    ) -> Result<Vec<(Bytes, TopicListing)>> {
+        let hold = self.load_whole(Table::Counts(prefix)).await?;
+        Ok(hold.0.store.counts().listings(after, size))
     }
 
     pub(crate) async fn watch_counts(self: &Arc<Self>, prefix: Bytes) -> Result<CountUpdates> {

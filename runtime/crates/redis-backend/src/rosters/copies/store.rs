@@ -66,8 +66,7 @@ impl Store {
             Self::Roster(topic) => topic.replace_sessions(name, &record::parse(value)),
             Self::Marks(hash) => hash.replace_field(name, (!value.is_empty()).then_some(value)),
             Self::Counts(counts) => {
-                let (players, sessions) = parse_counts(value).unwrap_or_default();
-                counts.set(Bytes::copy_from_slice(name), players, sessions);
+                counts.set(Bytes::copy_from_slice(name), record::parse_listing(value));
             }
         }
     }
@@ -77,7 +76,9 @@ impl Store {
         match self {
             Self::Roster(topic) => topic.players(),
             Self::Marks(hash) => hash.fields(),
-            Self::Counts(counts) => counts.counts().into_iter().map(|it| it.topic).collect(),
+            Self::Counts(counts) => {
+                (counts.listings(None, usize::MAX).into_iter().map(|it| it.0)).collect()
+            }
         }
     }
 
@@ -149,10 +150,4 @@ fn new_replica(backend_limits: &Limits) -> LocalPresence {
     let replica = LocalPresence::with_limits(limits, Arc::new(SystemClock));
     (replica.handle().shared()).batch(|writer| writer.ignore_memory_limit(true));
     replica
-}
-
-/// The numbers of players and of sessions.
-fn parse_counts(value: &[u8]) -> Option<(usize, usize)> {
-    let (players, sessions) = str::from_utf8(value).ok()?.split_once(' ')?;
-    Some((players.parse().ok()?, sessions.parse().ok()?))
 }

@@ -34,14 +34,15 @@ local function declare_loss(cause)
   publish(CHANNELS .. 'events', '')
 end
 
--- Returns a roster's name and counts. If those disagree with its hash, one of the keys has been evicted.
+-- Returns a roster's name, counts and info. The info is empty, or its time, a space and its value. If the counts
+-- disagree with its hash, one of the keys has been evicted.
 local function open_roster(key, name)
   local players, stored = call('HLEN', key), call('HGET', COUNTS, name)
-  local counted, sessions = 0, 0
-  if stored then counted, sessions = match(stored, '(%d+) (%d+)') end
+  local counted, sessions, info = 0, 0, ''
+  if stored then counted, sessions, info = match(stored, '(%d+) (%d+) ?(.*)') end
   local roster = {
     key = key, name = name, players = players, sessions = tonumber(sessions), was_listed = stored,
-    is_recounted = false, marks = false, prefix = false,
+    info = info, is_recounted = false, marks = false, prefix = false,
   }
   if tonumber(counted) ~= players then
     if now >= settles_at then declare_loss('a roster disagrees with its count') end
@@ -57,6 +58,7 @@ local function store_counts(roster)
     return '0 0'
   end
   local counts = format('%d %d', roster.players, math.max(roster.sessions, roster.players))
+  if roster.info ~= '' then counts = counts .. ' ' .. roster.info end
   call('HSET', COUNTS, roster.name, counts)
   if not roster.was_listed or now < settles_at then call('ZADD', NAMES, 0, roster.name) end
   return counts

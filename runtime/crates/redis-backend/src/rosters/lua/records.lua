@@ -82,6 +82,21 @@ local function store_all_records()
   for _, it in ipairs(notifications) do announce(unpack(it)) end
 end
 
+local function parse_record(record)
+  local parsed, at = {}, 1
+  while at <= #record do
+    local flags, time, since, till, length, start = match(record, '^(%u*) (%d+) (%d+) (%d+) (%d+):()', at + 32)
+    local stop = start + length - 1
+    if till == '0' then since, till = 0, 0 end
+    parsed[#parsed + 1] = {
+      reference = sub(record, at, at + 31), flags = flags, time = tonumber(time), since = tonumber(since),
+      till = tonumber(till), meta = sub(record, start, stop), text = sub(record, at, stop),
+    }
+    at = stop + 1
+  end
+  return parsed
+end
+
 -- Consecutive operations on one player share the read and the write.
 local function read_record(of_roster, name)
   if of_roster == roster and name == player then return end
@@ -92,18 +107,8 @@ local function read_record(of_roster, name)
   player = nil
   local of_subject = of_roster.prefix .. name
   if deferred[of_subject] then return resume_record(of_subject) end
-  local record, at = call('HGET', of_roster.key, name) or '', 1
-  roster, player, sessions, subject = of_roster, name, {}, of_subject
-  while at <= #record do
-    local flags, time, since, till, length, start = match(record, '^(%u*) (%d+) (%d+) (%d+) (%d+):()', at + 32)
-    local stop = start + length - 1
-    if till == '0' then since, till = 0, 0 end
-    sessions[#sessions + 1] = {
-      reference = sub(record, at, at + 31), flags = flags, time = tonumber(time), since = tonumber(since),
-      till = tonumber(till), meta = sub(record, start, stop), text = sub(record, at, stop),
-    }
-    at = stop + 1
-  end
+  local stored = parse_record(call('HGET', of_roster.key, name) or '')
+  roster, player, sessions, subject = of_roster, name, stored, of_subject
 end
 
 local function session_of(reference)
@@ -118,6 +123,7 @@ end
 
 local function count(by)
   if #sessions == (by > 0 and 1 or 0) then roster.players = roster.players + by end
+  if roster.players == 0 then roster.info = '' end
   roster.sessions, roster.is_recounted, has_count_changed = roster.sessions + by, true, true
 end
 

@@ -2,11 +2,12 @@
 -- describes them. ARGV[6] is their number. Each then is its number of arguments, its action, the index in KEYS of its
 -- roster, which that roster's marks follow, the roster's name, a player, a reference, and the action's own arguments.
 --
--- A session's flags are X if it is exclusive, W if it replaces those that are away, and M if it writes marks.
+-- A session's flags are X if it is exclusive, W if it replaces those that are away, M if it writes marks, and R if it
+-- has resumed a visit. It then has the time of that visit's login.
 if known_epoch ~= epoch or tonumber(write_number) ~= ARGV[5] - 1 then return redis.error_reply(STALE) end
 
 -- The numbers of `Outcome`.
-local DONE, NO_SEAT, UNSETTLED, KICKED, REPLACED, MISSING = 0, 1, 2, 3, 4, 5
+local DONE, NO_SEAT, UNSETTLED, KICKED, REPLACED, MISSING, RESUMED = 0, 1, 2, 3, 4, 5, 6
 -- Counts are announced for the prefixes of a name that end at so many of its first colons, and for the empty one.
 local COUNT_LEVELS = 3
 -- A new operation acts on all sessions that have arrived before it. Only one that is restored compares times.
@@ -30,14 +31,29 @@ end
 -- A full Redis gets an end mark without its metadata.
 local function meta_for_mark(meta) return not refusal and meta end
 
--- Removes the sessions that a rule selects, and notifies their processes.
-local function evict(notice, is_evicted)
+-- The first reference of a session's visit, and the name of that visit, as in `visit.rs`.
+local function visit_of(reference, flags, meta) return has(flags, 'R') and sub(meta, 2, 33) or reference end
+local function name_of(visit) return sub(redis.sha1hex(visit), 1, 20) end
+
+-- For a client that tries to resume the visit.
+local function store_cause(cause, reference, flags, meta)
+  store_order(ORDERS, 'v' .. name_of(visit_of(reference, flags, meta)), stamp, cause)
+end
+
+-- The guard of a session that was swept may live.
+local function is_swept(session)
+  return session.till > 0 and (call('HGET', PROCESSES, sub(session.reference, 1, 16)) or '') == ''
+end
+
+-- Removes the sessions that a rule selects, and notifies their processes. With `is_cause`, their visits end by that.
+local function evict(notice, is_evicted, is_cause)
   local evicted = 0
   for index = #sessions, 1, -1 do
     local session = sessions[index]
     if is_evicted(session) then
       remove(index)
       notify(session.reference, notice)
+      if is_cause then store_cause(notice, session.reference, session.flags, session.meta) end
       evicted = evicted + 1
     end
   end
@@ -46,11 +62,31 @@ end
 
 local function replace_exclusive_before(time, successor)
   local function is_earlier(it) return it ~= successor and it.till == 0 and it.time < time and has(it.flags, 'X') end
-  if evict('replaced', is_earlier) > 0 then store_order(ORDERS, 'x', math.min(time, stamp)) end
+  if evict('replaced', is_earlier, true) > 0 then store_order(ORDERS, 'x', math.min(time, stamp)) end
 end
 
 local function end_away_before(time)
   evict('superseded', function(it) return it.till > 0 and it.since < time end)
+end
+
+-- Within a visit, the second half of a reference grows with each resume.
+local function is_resumed(reference, flags, meta)
+  local visit = visit_of(reference, flags, meta)
+  for _, it in ipairs(sessions) do
+    local is_later = has(it.flags, 'R') and (visit == reference or sub(it.reference, 17) > sub(reference, 17))
+    if is_later and visit_of(it.reference, it.flags, it.meta) == visit then return true end
+  end
+  return order_of(ORDERS, 'r' .. reference) > 0
+end
+
+-- Ends the other sessions of a resumed one's visit. An order keeps a guard that lives from restoring its session.
+local function end_predecessors(session)
+  local visit = visit_of(session.reference, session.flags, session.meta)
+  evict('resumed', function(it)
+    if it == session or visit_of(it.reference, it.flags, it.meta) ~= visit then return false end
+    if it.till == 0 or is_swept(it) then store_order(ORDERS, 'r' .. it.reference, stamp) end
+    return true
+  end)
 end
 
 local function has_login_after(time, flag)
@@ -85,14 +121,20 @@ local actions = {}
 -- Whether the batch writes something again, or removes what old data has brought back.
 local is_repair = false
 
+local function begin_session(reference, flags, meta, time)
+  local session = insert(reference, flags, meta, time)
+  call('HSET', INDEX, reference, subject)
+  if has(flags, 'M') then write_mark(reference, reference) end
+  if roster.info ~= '' then inform(reference) end
+  return session
+end
+
 -- Returns whether the player has sessions that are away.
 function actions.login(reference, flags, meta, limit)
   if refusal then error(refusal.err, 0) end
   if #sessions == 0 and limit ~= '' and now < settles_at then return UNSETTLED, settles_at - now end
   if is_full(limit) then return NO_SEAT end
-  local session = insert(reference, flags, meta, stamp)
-  call('HSET', INDEX, reference, subject)
-  if has(flags, 'M') then write_mark(reference, reference) end
+  local session = begin_session(reference, flags, meta, stamp)
   if #sessions == 1 then return DONE end
   replace_exclusive_before(ALL, session)
   for _, it in ipairs(sessions) do
@@ -101,15 +143,30 @@ function actions.login(reference, flags, meta, limit)
   return DONE
 end
 
-function actions.restore(reference, flags, meta, limit, time)
+-- Returns the time of the visit's login.
+function actions.resume(reference, flags, meta, _, previous_reference)
+  if refusal then error(refusal.err, 0) end
+  local previous = session_of(previous_reference)
+  if not previous then return MISSING end
+  if has(previous.flags, 'X') and has_login_after(previous.time, '') then return REPLACED end
+  end_predecessors(begin_session(reference, flags, meta, previous.time))
+  return DONE, previous.time
+end
+
+function actions.restore(reference, flags, meta, limit, time, info)
   time, is_repair = tonumber(time), true
   local session, index = session_of(reference)
   local outcome
   if order_of(ORDERS, 'k') >= time then
     outcome = KICKED
-    notify(reference, 'kicked' .. (call('HGET', REASONS, 'k' .. subject) or ''))
+    local notice = 'kicked' .. (call('HGET', REASONS, 'k' .. subject) or '')
+    notify(reference, notice)
+    store_cause(notice, reference, flags, meta)
   elseif has(flags, 'X') and (has_login_after(time, '') or order_of(ORDERS, 'x') > time) then
     outcome = REPLACED
+    store_cause('replaced', reference, flags, meta)
+  elseif is_resumed(reference, flags, meta) then
+    outcome = RESUMED
   elseif is_full(limit) then
     outcome = NO_SEAT
   end
@@ -125,7 +182,9 @@ function actions.restore(reference, flags, meta, limit, time)
     record_change(session)
   end
   call('HSET', INDEX, reference, subject)
+  merge_info(reference, info or '')
   if #sessions > 1 then
+    if has(flags, 'R') then end_predecessors(session) end
     replace_exclusive_before(time, session)
     if has(flags, 'W') then end_away_before(time) end
   end
@@ -146,7 +205,7 @@ function actions.update(reference, flags, meta, limit, time)
 end
 
 -- Returns 1 if the session is away, plus 2 if the mark is its own.
-function actions.depart(reference, flags, meta, limit, time, mode, at, elapsed, window, cause)
+function actions.depart(reference, flags, meta, limit, time, mode, at, elapsed, window, cause, info)
   time, is_repair = tonumber(time), is_repair or mode == 'restore'
   local session, index = session_of(reference)
   -- If its first write has had effect, another could replace the mark of a session that has ended since.
@@ -162,6 +221,8 @@ function actions.depart(reference, flags, meta, limit, time, mode, at, elapsed, 
   elseif (mode == 'restore' or not session) and order_of(ORDERS, 'k') >= time then
     -- The kick has written the mark, unless that is lost.
     stays, cause = false, mode == 'restore' and cause ~= '' and 'ended' or ''
+  elseif (mode == 'restore' or not session) and is_resumed(reference, flags, meta) then
+    stays, cause = false, ''
   elseif stays and mode == 'restore' then
     stays = not has_login_after(since, 'W') and order_of(QUITS, '') <= since
   end
@@ -178,7 +239,11 @@ function actions.depart(reference, flags, meta, limit, time, mode, at, elapsed, 
     session = session or insert(reference, flags, meta, time)
     set_meta(session, meta)
     set_away(session, since, till)
-    if mode == 'restore' then call('HSET', INDEX, reference, subject) end
+    if mode == 'restore' then
+      call('HSET', INDEX, reference, subject)
+      merge_info(reference, info)
+      if has(flags, 'R') then end_predecessors(session) end
+    end
   end
   return DONE, (stays and 1 or 0) + (has(flags, 'M') and select(2, read_mark()) == reference and 2 or 0)
 end
@@ -186,8 +251,10 @@ end
 -- The guard of a session that was swept may live, and must not restore it.
 function actions.supersede()
   for _, it in ipairs(sessions) do
-    local may_live = it.till > 0 and has(it.flags, 'X') and (call('HGET', PROCESSES, sub(it.reference, 1, 16)) or '') == ''
-    if may_live then store_order(ORDERS, 'x', it.time + 1) end
+    if it.till > 0 and has(it.flags, 'X') then
+      store_cause('replaced', it.reference, it.flags, it.meta)
+      if is_swept(it) then store_order(ORDERS, 'x', it.time + 1) end
+    end
   end
   end_away_before(ALL)
   return DONE
@@ -218,7 +285,15 @@ function actions.kick(_, time, reason)
     if is_kicked(it) then mark_as_ended(it, tonumber(time) or stamp) end
   end
   store_order(ORDERS, 'k', tonumber(time) or stamp, reason)
-  return DONE, evict('kicked' .. reason, is_kicked)
+  return DONE, evict('kicked' .. reason, is_kicked, true)
+end
+
+function actions.info(_, value)
+  if refusal then error(refusal.err, 0) end
+  if now < settles_at then return UNSETTLED, settles_at - now end
+  if roster.players == 0 then return MISSING end
+  replace_info(value)
+  return DONE
 end
 
 function actions.sweep(reference, window)

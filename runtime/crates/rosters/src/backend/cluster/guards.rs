@@ -64,11 +64,11 @@ impl Guards {
         (of_player[index].reference() == reference).then(|| Arc::clone(&of_player[index]))
     }
 
-    /// Ends a session for a kick, a later login or a lost seat, and then notifies its guard.
+    /// Ends a session for a kick, a later login, a resume or a lost seat, and then notifies its guard.
     pub(super) fn evict(&self, connection: &Connection, eviction: impl Into<Eviction>) {
         let eviction = eviction.into();
         connection.tracked.finish(match eviction.reason {
-            DisconnectReason::Replaced => Ending::Replaced,
+            DisconnectReason::Replaced | DisconnectReason::Resumed => Ending::Replaced,
             _ => Ending::Kicked,
         });
         self.remove(connection);
@@ -80,6 +80,16 @@ impl Guards {
 impl Connection {
     pub(super) fn reference(&self) -> StoredRef {
         self.tracked.reference().stored()
+    }
+
+    /// Its roster and its player.
+    pub(super) fn names(&self) -> (&[u8], &[u8]) {
+        (self.roster.as_bytes(), &self.player)
+    }
+
+    /// Whether a session whose node has not seen this one can replace it.
+    pub(super) fn can_be_replaced(&self) -> bool {
+        self.is_exclusive || self.resumed.is_some()
     }
 
     fn hash(&self) -> u64 {

@@ -1,29 +1,34 @@
-//! Rosters in a cluster. The leader decides seats, and each node ends its own `guards`: for `kicks`, for
-//! `exclusive` logins, and for `lost_seats`. A task starts with the first call that needs it.
+//! Rosters in a cluster. The leader decides seats, and each node ends its own `guards`: for `kicks`, for the
+//! `successors` of a login or a resume, and for `lost_seats`. It also removes `obsolete_info`. A task
+//! starts with the first call that needs it.
 
-mod exclusive;
 mod guards;
 mod kicks;
 mod lost_seats;
+mod obsolete_info;
+mod successors;
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::api::track::{LocalHash, LocalTopic, Source};
 use headcount_presence::internal::{
-    Blob, Eviction, KickOrder, Login, LoginTime, Mark, SessionOptions, StoredRef, marks_key,
+    Blob, Eviction, KickOrder, Login, LoginTime, Mark, OrderTarget, SessionOptions, StoredRef,
+    TopicListing, VisitId, VisitSession, marks_key,
 };
 use headcount_presence::{
-    ClusterPresence, DisconnectReason, Error, Presence as _, Present, Result, Tracked,
-    Tracking as _,
+    ClusterPresence, CountUpdates, DisconnectReason, Error, Presence as _, Present, Result,
+    Tracked, Tracking as _,
 };
 
-use self::exclusive::ExclusiveRosters;
 use self::guards::Guards;
+use self::successors::WatchedRosters;
 use super::{RosterBackend, Visit};
 use crate::guard::Connection;
 use crate::login_clock::LoginClock;
+use crate::resumption::refusal;
 use crate::tasks::Tasks;
 
 pub(crate) struct ClusterBackend {
@@ -34,9 +39,10 @@ pub(crate) struct ClusterBackend {
     tasks: Tasks,
     clock: LoginClock,
     guards: Guards,
-    exclusive: ExclusiveRosters,
+    watched: WatchedRosters,
     kicks_task: OnceLock<()>,
     lost_seats_task: OnceLock<()>,
+    info_task: OnceLock<()>,
 }
 
 impl ClusterBackend {
@@ -47,9 +53,10 @@ impl ClusterBackend {
             tasks,
             clock: LoginClock::default(),
             guards: Guards::default(),
-            exclusive: ExclusiveRosters::default(),
+            watched: WatchedRosters::default(),
             kicks_task: OnceLock::new(),
             lost_seats_task: OnceLock::new(),
+            info_task: OnceLock::new(),
         }
     }
 
@@ -62,6 +69,7 @@ impl ClusterBackend {
             // A node's first query builds the index, in which the guard finds its player's sessions.
             Box::pin(self.presence.count_players(visit.roster.as_bytes())).await?;
         }
+        self.presence.remove_obsolete_info(visit.roster.as_bytes());
         let list = || {
             self.topic(visit.roster)
                 .sessions_of(visit.player.as_bytes())
@@ -96,6 +104,34 @@ impl ClusterBackend {
         let (roster, player) = (visit.roster.as_bytes(), visit.player.as_bytes());
         let seat = self.presence.take_seat(roster, player, meta, limit, login);
         (self.tasks.stopped.run_until_cancelled(seat).await).unwrap_or(Err(Error::Closed))
+    }
+
+    async fn write_successor(
+        self: &Arc<Self>,
+        visit: Visit<'_>,
+        previous: &VisitSession,
+        options: SessionOptions,
+        limit: Option<usize>,
+    ) -> Result<(Login, Tracked)> {
+        let (roster, player) = (visit.roster.as_bytes(), visit.player.as_bytes());
+        if let Some(end) = self.ordered_end((roster, player), previous.visit, true) {
+            return Err(end.refusal());
+        }
+        if options.is_exclusive && self.has_later_visit(visit, previous) {
+            return Err(refusal(DisconnectReason::Replaced));
+        }
+        let listed = self.topic(visit.roster).sessions_of(player);
+        let time = self.time_after(visit.roster, visit.player, &listed);
+        let (login, value) = (
+            Login { time, options },
+            previous.visit.encode(&previous.meta),
+        );
+        let tracked = match limit {
+            Some(limit) => (self.request_seat(visit, value.into(), login, limit).await?)
+                .ok_or_else(|| refusal(DisconnectReason::SeatLost))?,
+            None => self.write_login(visit, &value, login).await?,
+        };
+        Ok((login, tracked))
     }
 
     /// A new login time, which is later than the player's kick order and than these sessions.
@@ -150,10 +186,60 @@ impl RosterBackend for Arc<ClusterBackend> {
         Ok(seat.map(|tracked| (login, tracked)))
     }
 
-    async fn order_login(&self, visit: Visit<'_>, reference: StoredRef) -> Result<()> {
-        self.replace_on_other_nodes(visit, reference)?;
+    async fn resume(
+        &self,
+        visit: Visit<'_>,
+        previous: &VisitSession,
+        options: SessionOptions,
+        limit: Option<usize>,
+    ) -> Result<Option<(Login, Tracked)>> {
+        Box::pin(self.write_successor(visit, previous, options, limit))
+            .await
+            .map(Some)
+    }
+
+    async fn order_login(&self, visit: Visit<'_>, id: VisitId, reference: StoredRef) -> Result<()> {
+        let names = (visit.roster.as_bytes(), visit.player.as_bytes());
+        self.replace_earlier_sessions(names, id, reference)?;
         self.presence.shared().wait_for_replication().await;
         Ok(())
+    }
+
+    async fn visit_sessions(&self, visit: Visit<'_>) -> Result<Vec<VisitSession>> {
+        let (roster, player) = (visit.roster.as_bytes(), visit.player.as_bytes());
+        // It builds the index.
+        self.presence.count_players(roster).await?;
+        Ok(self.presence.visit_sessions(roster, player))
+    }
+
+    async fn visit_end(&self, _: Visit<'_>, name: &str) -> Result<Option<Eviction>> {
+        Ok((self.presence.end_order(OrderTarget::Visit(name))).map(|it| it.cause))
+    }
+
+    async fn fetch_sessions(&self, window: Duration) -> Result<()> {
+        self.presence.fetch_sessions(window).await
+    }
+
+    async fn set_info(&self, roster: &str, info: &[u8]) -> Result<()> {
+        self.collect_obsolete_info();
+        self.presence.set_roster_info(roster.as_bytes(), info).await
+    }
+
+    async fn listing(&self, roster: &str) -> Result<Option<TopicListing>> {
+        self.presence.listing(roster.as_bytes()).await
+    }
+
+    async fn listings(
+        &self,
+        prefix: &str,
+        after: Option<&[u8]>,
+        size: usize,
+    ) -> Result<Vec<(Bytes, TopicListing)>> {
+        self.presence.listings(prefix.as_bytes(), after, size).await
+    }
+
+    async fn watch_listings(&self, prefix: &str) -> Result<CountUpdates> {
+        self.presence.watch_presence_counts(prefix).await
     }
 
     async fn update(&self, connection: &Connection, meta: &[u8]) -> Result<()> {
@@ -222,28 +308,27 @@ impl RosterBackend for Arc<ClusterBackend> {
     fn add_guard(&self, connection: &Arc<Connection>) {
         self.guards.insert(Arc::clone(connection));
         self.follow_kicks();
+        self.collect_obsolete_info();
         // An order that has arrived during the login has not found this guard.
-        let order = self
-            .presence
-            .kick_order(connection.roster.as_bytes(), &connection.player);
-        if let Some(order) = order.filter(|it| it.time >= connection.time) {
-            self.guards.evict(connection, Eviction::kick(&order.reason));
+        let (names, can_be_replaced) = (connection.names(), connection.can_be_replaced());
+        let session = OrderTarget::Session(connection.reference());
+        let order = || can_be_replaced.then(|| self.presence.end_order(session))?;
+        let end = self.ordered_end(names, connection.visit(), can_be_replaced);
+        if let Some(end) = end.or_else(|| order().map(|it| it.cause)) {
+            self.evict(connection, end);
         }
-        if connection.is_seat {
+        if connection.seat_limit.is_some() {
             self.check_seat(connection);
         }
-        if connection.is_exclusive {
-            if self.presence.is_replaced(connection.reference()) {
-                self.guards.evict(connection, DisconnectReason::Replaced);
-            }
-            self.add_exclusive(&connection.roster, &connection.player);
+        if can_be_replaced {
+            self.watch_successors(&connection.roster, &connection.player);
         }
     }
 
     fn remove_guard(&self, connection: &Connection) {
         self.guards.remove(connection);
-        if connection.is_exclusive {
-            self.remove_exclusive(&connection.roster);
+        if connection.can_be_replaced() {
+            self.unwatch_successors(&connection.roster);
         }
     }
 
