@@ -9,6 +9,8 @@ use headcount::DisconnectReason;
 use headcount::roster::Cause;
 use parking_lot::Mutex;
 
+use super::reconnects::Reconnects;
+
 /// A history that all servers and the driver write.
 pub type Log = Arc<Mutex<History>>;
 
@@ -22,6 +24,8 @@ pub struct History {
     pub(super) views: Vec<View>,
     pub(super) events: Vec<Event>,
     pub(super) gaps: Vec<Gap>,
+    /// `None` if the servers do not play the reconnects.
+    pub(super) reconnects: Option<Reconnects>,
     /// The faults, as they have happened.
     pub incidents: Vec<Incident>,
     /// The losses of data in Redis, in order.
@@ -163,6 +167,10 @@ impl Call {
             returned: None,
             has_succeeded: false,
         }
+    }
+
+    pub(super) fn finish(&mut self, now: f64, has_succeeded: bool) {
+        (self.returned, self.has_succeeded) = (Some(now), has_succeeded);
     }
 
     /// When it has returned, if it has succeeded.

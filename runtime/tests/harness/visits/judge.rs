@@ -19,7 +19,7 @@ const HANDOVER: f64 = 3.0;
 const SETTLING: f64 = 1.5;
 
 /// The name of the violated rule, and the evidence.
-type Verdict = Result<(), String>;
+pub(super) type Verdict = Result<(), String>;
 
 /// Checks a run that has lasted until `end`.
 ///
@@ -41,6 +41,7 @@ pub fn judge(plan: &Plan, history: &History, bounds: Bounds, end: f64) -> Verdic
         .try_for_each(|it| timeline.check_event(it))?;
     (0..PLAYERS).try_for_each(|player| timeline.check_absences(player, end))?;
     (history.gaps.iter()).try_for_each(|it| timeline.check_gap(it))?;
+    timeline.check_reconnects()?;
     let has_played =
         history.sessions.values().any(|it| it.stop.is_some()) && !history.events.is_empty();
     has_played
@@ -101,7 +102,7 @@ impl Timeline<'_> {
     }
 
     /// A server that is paused, or cut off from Redis, has an old view until it has caught up.
-    fn is_behind(&self, server: usize, (from, to): (f64, f64)) -> bool {
+    pub(super) fn is_behind(&self, server: usize, (from, to): (f64, f64)) -> bool {
         let pauses = self.incidents(IncidentKind::Pause);
         let mut own = pauses.filter(|it| it.servers.contains(&server));
         own.any(|it| it.from <= to && from <= it.to + self.bounds.recovery)

@@ -2,13 +2,15 @@
 //!
 //! A seeded [`Plan`] says what the players do and which faults occur. Each server runs [`serve`], which
 //! writes what it saw into a [`History`]. A driver injects the faults, and records when it did. The
-//! [`judge`] reads only that history, never the product's own view.
+//! [`judge`] reads only that history, never the product's own view. In a second roster, clients resume
+//! their visits (`reconnects`).
 
 mod gaps;
 mod history;
 mod judge;
 mod losses;
 mod plan;
+mod reconnects;
 mod redis_fault;
 mod remote;
 mod server;

@@ -7,6 +7,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::history::IncidentKind;
+use super::reconnects::ReconnectPlan;
 use super::redis_fault::RedisFault;
 
 pub(super) const PLAYERS: usize = 6;
@@ -15,7 +16,7 @@ pub(super) const PLAYERS: usize = 6;
 const WITNESS: usize = PLAYERS - 1;
 
 /// The servers are ready before this time.
-const START: Duration = Duration::from_secs(5);
+pub(super) const START: Duration = Duration::from_secs(5);
 
 /// What a plan is for. One that runs in real time is shorter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +42,7 @@ pub struct Plan {
     pub(super) after: Duration,
     pub(super) tabs: Vec<Tab>,
     pub(super) kicks: Vec<Kick>,
+    pub(super) reconnects: ReconnectPlan,
     /// Each with its start, in order. A fault may begin late, because it waits for the one before it.
     pub faults: Vec<(Duration, Fault)>,
     /// When the last tab closes.
@@ -121,6 +123,7 @@ impl Plan {
             after,
             tabs: Vec::new(),
             kicks: Vec::new(),
+            reconnects: ReconnectPlan::default(),
             faults: Vec::new(),
             end: START + Duration::from_secs(length),
         };
@@ -151,6 +154,7 @@ impl Plan {
             plan.faults.push((at, fault));
             at += busy_for;
         }
+        plan.reconnects = ReconnectPlan::new(seed, &plan);
         plan
     }
 

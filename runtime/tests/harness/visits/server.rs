@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::history::{Call, Event, Gap, KickCall, Log, Session, Stop, View};
 use super::plan::{Backend, Kick, PLAYERS, Plan, Tab};
+use super::reconnects;
 
 /// The name of the only roster.
 const ROSTER: &str = "table";
@@ -89,6 +90,7 @@ pub fn serve<'a>(
     clock: Clock,
 ) -> BoxFuture<'a, ()> {
     let table = table(node, plan);
+    let (reconnects, reconnect_views) = reconnects::serve(node, index, plan, log, clock);
     // In a cluster, a crash is a gap for all subscribers.
     let unrelated = (plan.backend == Backend::Redis).then(|| node.channel::<()>("unrelated"));
     async move {
@@ -100,14 +102,14 @@ pub fn serve<'a>(
         let kicks: Vec<_> = kicks.map(|(id, it)| server.kick(id, it).boxed()).collect();
         let players = async {
             let gaps = server.record_gaps(unrelated).boxed();
-            futures::join!(join_all(tabs), join_all(kicks), gaps);
+            futures::join!(join_all(tabs), join_all(kicks), gaps, reconnects);
             std::future::pending::<()>().await;
         };
         // The players come first, so that each records what its guard has reported.
         tokio::select! {
             biased;
             () = players => {}
-            _ = async { futures::join!(server.read(), server.watch(), server.handle_events()) } => {}
+            _ = async { futures::join!(server.read(), server.watch(), server.handle_events(), reconnect_views) } => {}
         }
     }
     .boxed()
@@ -308,6 +310,6 @@ impl Server<'_> {
     }
 
     fn finish<T>(&self, call: &mut Call, result: &Result<T, Error>) {
-        (call.returned, call.has_succeeded) = (Some(self.clock.now()), result.is_ok());
+        call.finish(self.clock.now(), result.is_ok());
     }
 }
