@@ -57,6 +57,7 @@ long_browser() {
         step "example: game, in a browser" env CHROMIUM="$browser" examples/game/play
         step "example: arena, in a browser" env CHROMIUM="$browser" examples/arena/play
         step "example: lobby, in a browser" env CHROMIUM="$browser" examples/lobby/play --browser
+        step "the lobby tutorial, in a browser" env CHROMIUM="$browser" examples/tutorial/play
         step "examples of the npm package, in a browser" env CHROMIUM="$browser" examples/node/play
     else
         add_to_summary "SKIPPED        the dashboard and the examples in a browser: install chromium, nodejs and npm"

@@ -9,7 +9,7 @@ use std::time::Duration;
 use cluster_harness::wait::{blocking_until, until};
 use cluster_harness::{ports, signals};
 use futures::{SinkExt as _, StreamExt as _};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
@@ -50,16 +50,26 @@ impl Server {
     }
 
     async fn join(&self, name: &str) -> Browser {
+        self.open(name, json!({})).await
+    }
+
+    async fn reconnect(&self, name: &str, previous: &Browser) -> Browser {
+        self.open(name, previous.answer.clone()).await
+    }
+
+    async fn open(&self, name: &str, answer: Value) -> Browser {
         let connect = async || TcpStream::connect(("127.0.0.1", self.port)).await;
         until("it listens", async || connect().await.is_ok()).await;
         let url = format!("ws://lobby/socket?name={name}&table=1");
         let opening = tokio_tungstenite::client_async(url, connect().await.unwrap());
         let mut browser = Browser {
             socket: opening.await.unwrap().0,
+            answer,
             table: BTreeMap::new(),
             lines: Vec::new(),
+            farewell: None,
         };
-        let is_answered = |it: &Browser| it.table.contains_key(name) || !it.lines.is_empty();
+        let is_answered = |it: &Browser| it.table.contains_key(name) || it.farewell.is_some();
         browser.until(is_answered).await;
         browser
     }
@@ -78,13 +88,16 @@ impl Drop for Server {
     }
 }
 
-/// It answers pings only while it is read.
+/// It answers heartbeats only while it is read.
 struct Browser {
     socket: WebSocketStream<TcpStream>,
+    /// To the greeting of its next connection.
+    answer: Value,
     /// Whether each player is away.
     table: BTreeMap<String, bool>,
-    /// The chat, the replies, and the reason for a close.
+    /// The chat and the replies.
     lines: Vec<String>,
+    farewell: Option<String>,
 }
 
 impl Browser {
@@ -92,8 +105,10 @@ impl Browser {
         let reading = async {
             while !is_done(self) {
                 match self.socket.next().await.unwrap().unwrap() {
-                    Message::Text(text) => self.apply(&serde_json::from_str(&text).unwrap()),
-                    Message::Close(frame) => self.lines.push(frame.unwrap().reason.to_string()),
+                    Message::Text(text) => self.apply(&serde_json::from_str(&text).unwrap()).await,
+                    Message::Close(frame) => {
+                        self.farewell = Some(frame.unwrap().reason.to_string());
+                    }
                     _ => {}
                 }
             }
@@ -102,9 +117,21 @@ impl Browser {
         assert!(outcome.is_ok(), "{:?} {:?}", self.table, self.lines);
     }
 
-    fn apply(&mut self, output: &Value) {
-        self.lines
-            .extend(output["line"].as_str().map(str::to_owned));
+    async fn apply(&mut self, output: &Value) {
+        // A server that has closed the connection has sent its farewell.
+        if output["hello"] == true {
+            drop(self.socket.send(self.answer.to_string().into()).await);
+        } else if output["heartbeat"] == true {
+            drop(self.socket.send("".into()).await);
+        } else if let Some(tokens) = output.get("tokens") {
+            self.answer["tokens"] = tokens.clone();
+        } else if let Some(line) = output.get("line") {
+            self.answer["last_line"] = line["id"].clone();
+        }
+        let text = output["line"]["value"]
+            .as_str()
+            .or(output["reply"].as_str());
+        self.lines.extend(text.map(str::to_owned));
         for (name, sessions) in output["table"]["players"].as_object().into_iter().flatten() {
             self.table.insert(name.clone(), sessions[0]["away"] == true);
         }
@@ -131,18 +158,22 @@ async fn a_full_table_keeps_its_players_through_a_deploy() {
     let mut alice = staying.join("alice").await;
     stopping.stop();
     alice.until(|it| it.table.get("bob") == Some(&true)).await;
-    assert_eq!(staying.join("eve").await.lines, ["The table is full."]);
+    assert_eq!(
+        staying.join("eve").await.farewell.unwrap(),
+        "The table is full."
+    );
+    assert_eq!(alice.ask("anyone?").await, "alice: anyone?");
 
-    let mut bob = staying.join("bob").await;
-    assert_eq!(bob.ask("back").await, "bob: back");
-    alice
-        .until(|it| it.lines == ["bob: back"] && !it.table["bob"])
-        .await;
+    let mut bob = staying.reconnect("bob", &others[0]).await;
+    bob.until(|it| it.lines == ["alice: anyone?"]).await;
+    alice.until(|it| !it.table["bob"]).await;
 
-    let _second_tab = staying.join("alice").await;
-    alice
-        .until(|it| it.lines.last().unwrap().contains("elsewhere"))
-        .await;
+    let mut second_tab = staying.join("alice").await;
+    alice.until(|it| it.farewell.is_some()).await;
+    let refused = staying.reconnect("alice", &alice).await;
+    assert_eq!(refused.farewell.unwrap(), "You have logged in elsewhere.");
+    second_tab.until(|it| !it.lines.is_empty()).await;
+    assert_eq!(second_tab.ask("still here").await, "alice: still here");
 }
 
 #[tokio::test]

@@ -51,15 +51,16 @@ export async function startServersWith(context, variables) {
     await until(() => isListening(PORT));
   }
 
-  /** Resolves once the player has been welcomed or refused. `early` is sent as soon as the socket opens. */
-  async function connect(server, query, early = [], table = 1) {
+  /** Resolves once the player has been welcomed or refused. `early` follows the answer to the greeting at once. */
+  async function connect(server, query, { early = [], table = 1, answer = {} } = {}) {
     const socket = new WebSocket(`ws://127.0.0.1:${ports[server]}/?table=${table}&${query}`);
     context.after(() => socket.terminate());
     const player = { socket, messages: [], send: (message) => socket.send(JSON.stringify(message)) };
-    socket.on("message", (data) => player.messages.push(JSON.parse(data))).on("close", (code) => (player.code = code));
-    socket.on("open", () => early.forEach(player.send));
+    socket.on("message", (data) => player.messages.push(JSON.parse(data)));
+    socket.on("close", (code, reason) => Object.assign(player, { code, reason: String(reason) }));
+    socket.once("message", () => [answer, ...early].forEach(player.send));
     await until(() => player.code ?? player.messages.some(({ welcome }) => welcome));
-    return player;
+    return Object.assign(player, { tokens: player.messages.find(({ welcome }) => welcome)?.tokens });
   }
   return { children, connect };
 }

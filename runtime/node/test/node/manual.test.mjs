@@ -18,7 +18,7 @@ test("the manual's server has friends, seats and chat across two processes", TIM
   await until(() => [statusOf(alice, "bob"), statusOf(bob, "alice")], ["away", "online"]);
 
   const early = [{ say: "first" }, { say: "second" }];
-  const others = await Promise.all([1, 2, 3, 4, 5].map((number) => connect(number % 2, `name=p${number}`, early)));
+  const others = await Promise.all([1, 2, 3, 4, 5].map((number) => connect(number % 2, `name=p${number}`, { early })));
   assert.deepEqual(others.map(({ code }) => code).filter(Boolean), [4000]);
 
   // Messages that arrive while the server is still seating the player are kept, in order.
@@ -43,7 +43,27 @@ test("it leaves in a deploy, and its players keep their seats", TIMEOUT, async (
   await until(() => players.map(({ code }) => code), Array(6).fill(1012));
   assert.equal(await isAway(node, "p1"), true);
   assert.equal((await connect(0, "name=stranger")).code, 4000);
-  assert.equal((await connect(0, "name=p1")).code, undefined);
+  assert.equal((await connect(0, "name=p1", { answer: { tokens: players[0].tokens } })).code, undefined);
+});
+
+test("a reconnect keeps the status and gets the missed lines, and ends no later login", TIMEOUT, async (context) => {
+  const { node, connect } = await startServers(context);
+  const linesOf = ({ messages }) => messages.flatMap(({ line }) => line?.text ?? []);
+  const [phone, bob] = [await connect(0, "name=ann"), await connect(1, "name=bob")];
+  phone.send({ status: "busy" });
+  phone.send({ say: "first" });
+  await until(() => linesOf(phone), ["first"]);
+  const answer = { tokens: phone.tokens, after: phone.messages.findLast(({ id }) => id).id };
+  phone.socket.terminate();
+  bob.send({ say: "missed" });
+  const back = await connect(1, "name=ann", { answer });
+  await until(() => linesOf(back), ["missed"]);
+  assert.equal((await node.roster("online").get("ann"))[0].meta.status, "busy");
+
+  const desktop = await connect(0, "name=ann");
+  const late = await connect(1, "name=ann", { answer });
+  await until(() => [back.reason, late.reason], ["replaced", "replaced"]);
+  assert.equal(desktop.code, undefined);
 });
 
 test("it disconnects a client that falls silent, and one that reads too slowly", TIMEOUT, async (context) => {
@@ -58,7 +78,7 @@ test("it disconnects a client that falls silent, and one that reads too slowly",
   slow.socket.on("error", () => undefined).pause();
   await until(async () => {
     slow.socket.pong();
-    await node.channel("table:1").publish("x".repeat(200_000));
+    await node.history("table:1", { maxLen: 10 }).publish("x".repeat(200_000));
     return isAway(node, "slow");
   });
 });

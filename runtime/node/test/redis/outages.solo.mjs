@@ -71,22 +71,24 @@ async function fillTable(context, variables) {
   const { children, connect } = await startServersWith(context, variables);
   const players = [];
   for (const seat of [0, 1, 2, 3, 4, 5]) players.push(await connect(seat % 2, `name=p${seat}&friend=p0`));
+  players[0].send({ say: "before" });
+  await until(() => players.every(({ messages }) => messages.some(({ line }) => line)));
   return { children, connect, players };
 }
 
 /** Waits until the servers work again. A player whose call fails is disconnected, so visitors find that out. */
 async function assertTableSurvives({ children, connect, players }) {
-  await until(() => players.every(({ messages }) => messages.some(({ gap }) => gap)));
   for (const server of [0, 1])
     await until(async () => {
-      const { socket, code } = await connect(server, `name=visitor${server}`, [], 2);
+      const { socket, code } = await connect(server, `name=visitor${server}`, { table: 2 });
       socket.close();
       return code === undefined;
     });
   assert.equal((await connect(0, "name=stranger")).code, 4000);
   players[0].send({ say: "back", status: "back" });
   const has = ({ messages }) =>
-    messages.some(({ line }) => line) &&
+    messages.some(({ gap }) => gap) &&
+    messages.some(({ line }) => line?.text === "back") &&
     messages.some(({ friends }) => friends?.players.p0?.[0].meta.status === "back");
   await until(() => players.every(has));
   assert.ok([...children.map(({ exitCode }) => exitCode), ...players.map(({ code }) => code)].every((code) => !code));
