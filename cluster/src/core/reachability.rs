@@ -209,6 +209,8 @@ impl Core {
                 now,
                 &self.config,
             );
+            // Its gossip may be lost too. Without this report, the other nodes would see a path to it.
+            health.is_broken |= self.membership.is_isolated(member) && self.is_stalling(member);
             health.is_broken &= !active.is_some_and(|active| active.is_proven(&self.config));
             self.reachability.links.insert(member.origin(), health);
         }

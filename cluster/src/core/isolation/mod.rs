@@ -5,7 +5,8 @@
 //! an excluded member if the reports of broken links leave no path to it, even through other nodes.
 //! This node's side must have two nodes and half of all, or the fault may be its own.
 //!
-//! Invariant: isolation changes neither this node's report nor whose reports count. All nodes therefore
+//! Invariant: isolation removes nothing from this node's report, and does not change whose reports count.
+//! All nodes therefore
 //! exclude the same members, whether or not they have isolated them.
 //!
 //! The member is Up again when the reports show a path, or at a handshake unless its links
