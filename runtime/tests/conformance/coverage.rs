@@ -27,7 +27,9 @@ const CASES: [&str; 13] = [
 ];
 
 /// Errors that a command alone cannot trigger, and the files that test them instead.
-const TESTED_ELSEWHERE: [(&str, &str); 15] = [
+const TESTED_ELSEWHERE: [(&str, &str); 17] = [
+    ("EmptyRoster", include_str!("../nodes/listings.rs")),
+    ("NotResumed", include_str!("../nodes/resumes.rs")),
     ("DataLost", include_str!("../nodes/stopping.rs")),
     (
         "DiskFull",

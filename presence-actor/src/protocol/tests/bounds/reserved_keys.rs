@@ -12,7 +12,7 @@ use crate::types::reserved_keys::{RestoreClass, all_rows, is_protected};
 
 const NOW: WallMs = WallMs(1_000_000);
 
-const PROTECTED: [&str; 22] = [
+const PROTECTED: [&str; 23] = [
     "headcount:absent:1",
     "headcount:actor:1",
     "headcount:config:1",
@@ -31,6 +31,7 @@ const PROTECTED: [&str; 22] = [
     "headcount:offline:1",
     "headcount:outlived:1",
     "headcount:restored:1",
+    "headcount:roster-info:1",
     "headcount:saved:1",
     "headcount:scripts:1",
     "headcount:sorted-sets:1",
