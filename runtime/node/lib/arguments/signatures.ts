@@ -11,6 +11,7 @@ import {
   callbacks,
   count,
   data,
+  defined,
   either,
   exactly,
   hashFields,
@@ -250,7 +251,7 @@ export const ROSTER = {
     track: write({ key: player, meta: anything, cancel }, { advice: "for a limit, use tryTrack(key, meta, limit)" }),
     tryTrack: write({ key: player, meta: anything, limit: integer(0), cancel }),
     resume: write({ key: player, token: string, cancel }),
-    setInfo: write({ info: required(anything), cancel }),
+    setInfo: write({ info: defined, cancel }),
     kick: write(
       { key: player, options: options({ reason: string, signal }) },
       { advice: "pass a reason as { reason }" },

@@ -38,6 +38,8 @@ export const signal: Type = { expected: "an AbortSignal", test: isSignal };
 /** A value that is checked while it is serialized, or settings, which the native module checks. */
 export const anything: Type = { expected: "anything", test: () => true, isOptional: true };
 
+export const defined: Type = { expected: "a JSON value, such as null", test: (value) => value !== undefined };
+
 export const bigint: Type = {
   expected: "a BigInt, such as 5n",
   test: (value) => typeof value === "bigint",
