@@ -100,8 +100,11 @@ impl ClusterBackend {
         let mut check_at = Instant::now() + IDLE_CHECK_INTERVAL;
         loop {
             if let Ok(fields) = timeout_at(check_at, watch.next_fields()).await {
-                for field in fields? {
-                    if let Some((_, player)) = parse_field(&field) {
+                // One check covers all of a player's sessions, which can be thousands.
+                let (fields, mut checked) = (fields?, BTreeSet::new());
+                for field in &fields {
+                    if let Some((_, player)) = parse_field(field).filter(|it| checked.insert(it.1))
+                    {
                         self.end_replaced_guards(roster, local, player);
                     }
                 }
