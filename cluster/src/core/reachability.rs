@@ -210,7 +210,12 @@ impl Core {
                 &self.config,
             );
             // Its gossip may be lost too. Without this report, the other nodes would see a path to it.
-            health.is_broken |= self.membership.is_isolated(member) && self.is_stalling(member);
+            // A node that was only paused has no link, or one that delivers.
+            let is_silent =
+                |it: &ActiveLink| now >= it.link.last_received() + self.config.read_timeout / 2;
+            health.is_broken |= self.membership.is_isolated(member)
+                && self.is_stalling(member)
+                && active.is_some_and(is_silent);
             health.is_broken &= !active.is_some_and(|active| active.is_proven(&self.config));
             self.reachability.links.insert(member.origin(), health);
         }

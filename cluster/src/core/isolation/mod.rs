@@ -6,8 +6,7 @@
 //! This node's side must have two nodes and half of all, or the fault may be its own.
 //!
 //! Invariant: isolation removes nothing from this node's report, and does not change whose reports count.
-//! All nodes therefore
-//! exclude the same members, whether or not they have isolated them.
+//! All nodes therefore exclude the same members, whether or not they have isolated them.
 //!
 //! The member is Up again when the reports show a path, or at a handshake unless its links
 //! [stall](super::stalls). It does not time out while it is alive, because it would return at once
