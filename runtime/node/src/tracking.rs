@@ -191,7 +191,7 @@ pub(crate) fn eviction(reason: DisconnectReason, kick_reason: Option<&str>) -> R
     ReturnValue::List(texts.map(|it| ReturnValue::Text(it.to_owned())).collect())
 }
 
-/// Returns the token of a roster's session, unless that has been given up.
+/// Returns the token of a roster's session, unless `untrack` has released it.
 #[napi]
 pub fn session_token(session: CallId) -> Option<String> {
     TRACKED.with_borrow(|all| match all.get(&session)?.0.guard.get()? {
