@@ -67,14 +67,28 @@ impl Timeline<'_> {
 
     /// Whether a connection's own guard and server have kept its session throughout a call.
     fn is_kept_during(&self, connection: &Connection, call: Call) -> bool {
-        let session = &connection.session;
-        let began = self
-            .effective_by(session.server, session.login)
-            .filter(|_| !session.is_refused);
         let end = self
-            .disconnect(session)
+            .disconnect(&connection.session)
             .map_or(f64::MAX, |it| it.earliest + it.away_for);
-        began.is_some_and(|it| it <= call.called) && call.last_moment() + self.bounds.delay < end
+        self.precedes(connection, call) && call.last_moment() + self.bounds.delay < end
+    }
+
+    /// Whether a connection has kept its session into a call, and only a kick or a login has then ended it.
+    fn is_kept_until_ended(&self, connection: &Connection, call: Call) -> bool {
+        use DisconnectReason::{Replaced, Requested};
+        self.precedes(connection, call)
+            && matches!(
+                connection.session.stop,
+                Some(Stop::Notified(_, Replaced | Requested))
+            )
+            && call.called <= self.lives_until(connection)
+    }
+
+    /// Whether every server has known of a connection's session before a call.
+    fn precedes(&self, connection: &Connection, call: Call) -> bool {
+        let session = &connection.session;
+        let began = self.effective_by(session.server, session.login);
+        !session.is_refused && began.is_some_and(|it| it <= call.called)
     }
 }
 
@@ -308,7 +322,7 @@ impl Visit<'_> {
                         .iter()
                         .any(|it| outage.servers.contains(it))
             });
-            timeline.is_kept_during(it, call)
+            (timeline.is_kept_during(it, call) || timeline.is_kept_until_ended(it, call))
                 && !is_cut_off
                 && !timeline.has_loss(from, to)
                 && !self.may_be_removed(it, call)
