@@ -61,6 +61,7 @@ pub struct FieldWatch {
     scan: Option<(usize, u32)>,
     /// A running scan is finished first, so that constant overflows cannot starve its end.
     is_scan_due: bool,
+    has_lost_notices: bool,
 }
 
 #[allow(clippy::missing_errors_doc)] // only `Error::Closed`
@@ -72,6 +73,7 @@ impl FieldWatch {
             changes: Arc::new(Mailbox::new(Knob::WatchedEntries.cap(QUEUED_FIELDS))),
             scan: None,
             is_scan_due: true,
+            has_lost_notices: false,
         };
         for hash in &watch.hashes {
             hash.presence.write(|state, _, _| {
@@ -94,6 +96,11 @@ impl FieldWatch {
         self.is_scan_due || self.scan.is_some()
     }
 
+    /// Whether, since the last call, a field may have been removed without being named.
+    pub fn take_lost_notices(&mut self) -> bool {
+        std::mem::take(&mut self.has_lost_notices)
+    }
+
     /// The next fields to read, which may be none. The caller should yield before it asks again. Cancel
     /// safe.
     pub async fn next_fields(&mut self) -> Result<Vec<Blob>> {
@@ -105,7 +112,10 @@ impl FieldWatch {
         while fields.len() < limit {
             match self.changes.poll_next(context) {
                 Poll::Ready(Some(Invalidation::One(field))) => fields.push(field),
-                Poll::Ready(Some(Invalidation::All)) => self.is_scan_due = true,
+                Poll::Ready(Some(Invalidation::All)) => {
+                    self.is_scan_due = true;
+                    self.has_lost_notices = true;
+                }
                 Poll::Ready(None) => return Poll::Ready(Err(Error::Closed)),
                 Poll::Pending => break,
             }

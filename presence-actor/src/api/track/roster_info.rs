@@ -3,8 +3,6 @@
 //! The last session to leave does not remove it, because a player may be joining on another node. It is
 //! *obsolete* once no session can return. A login removes it then, so that a new roster inherits nothing.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 
 use super::queries::{occupied_topics, query};
@@ -67,9 +65,17 @@ impl ClusterPresence {
         self.read(|state, now| state.hlen(ROSTER_INFO_KEY, now).is_ok_and(|it| it > 0))
     }
 
-    /// How long ago a node was last lost, or has left.
-    pub fn since_last_loss(&self) -> Option<Duration> {
-        self.read(|state, now| Some(Duration::from_millis(now.since_ms(state.last_loss()?))))
+    /// Returns a roster's stored info. If it has none, but has a session of this node, `copy` is stored again.
+    pub fn repair_roster_info(&self, topic: &[u8], copy: Option<Bytes>) -> Option<Bytes> {
+        self.write(|state, _, now| {
+            let stored = state.hget(ROSTER_INFO_KEY, topic, now).ok().flatten();
+            stored.or_else(|| {
+                let is_own = |tag: &Tag| state.origins.name(tag.origin) == state.origin();
+                let info = copy.filter(|_| has_session(state, topic, is_own))?;
+                drop((state.replica).hset(Owner::SHARED, ROSTER_INFO_KEY, &[topic, &info], now));
+                Some(info)
+            })
+        })
     }
 }
 
@@ -79,12 +85,13 @@ fn is_obsolete(state: &State, topic: &[u8]) -> bool {
         state.origins.is_visible(tag)
             || unreachable.any(|it| it.0 == state.origins.name(tag.origin))
     };
+    state.stored_field(ROSTER_INFO_KEY, topic).is_some() && !has_session(state, topic, can_return)
+}
+
+/// Whether any stored session matches, visible or not.
+fn has_session(state: &State, topic: &[u8], matches: impl Fn(&Tag) -> bool) -> bool {
     // A lookup would miss a topic whose sessions are all hidden.
-    let sessions = || state.keyspace.keys.get(&topic_key(topic))?.hash();
-    state.stored_field(ROSTER_INFO_KEY, topic).is_some()
-        && sessions().is_none_or(|it| {
-            !it.registers
-                .iter()
-                .any(|(_, it)| it.tags().any(|tag| can_return(&tag)))
-        })
+    let sessions = (state.keyspace.keys.get(&topic_key(topic))).and_then(|it| it.hash());
+    sessions
+        .is_some_and(|it| (it.registers.iter()).any(|(_, it)| it.tags().any(|tag| matches(&tag))))
 }

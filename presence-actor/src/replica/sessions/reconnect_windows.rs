@@ -60,11 +60,6 @@ impl Replica {
         })
     }
 
-    /// When the latest of the origins that are not Up was lost.
-    pub(crate) fn last_loss(&self) -> Option<WallMs> {
-        self.losses.values().map(|it| it.at).max()
-    }
-
     /// Ends the windows whose time has passed, and keeps the records of losses up to date.
     pub(crate) fn advance_windows(&mut self, now: WallMs) {
         for ix in self.origins.indices() {

@@ -83,6 +83,32 @@ fn a_login_spares_the_info_of_members_whose_server_is_paused_beyond_their_window
 }
 
 #[test]
+fn a_server_that_returns_restores_the_info_that_a_login_has_removed() {
+    run(|world, _member| {
+        world.partition(&["n2"], &["n0", "n1"]);
+        world.run_for(secs(200));
+        let _guest = join(world, "n0");
+        assert_eq!(info(world), None);
+        world.heal();
+        world.run_for(secs(20));
+        assert_eq!(info(world), Some(7));
+    });
+}
+
+#[test]
+fn a_later_roster_on_the_same_server_does_not_restore_the_info() {
+    run(|world, member| {
+        let rejoining = spawn(world, "n2", async move |node| {
+            member.end().await?;
+            party(&node).track("bob", &()).await
+        });
+        let _founder = wait_for_task(world, rejoining).unwrap();
+        world.settle();
+        assert_eq!(info(world), None);
+    });
+}
+
+#[test]
 fn the_info_of_an_empty_roster_is_deleted() {
     run(|world, member| {
         world.on("n2", async move |_| drop(member));

@@ -1,8 +1,9 @@
 //! Rosters in a cluster. The leader decides seats, and each node ends its own `guards`: for `kicks`, for the
-//! `successors` of a login or a resume, and for `lost_seats`. It also removes `obsolete_info`. A task
-//! starts with the first call that needs it.
+//! `successors` of a login or a resume, and for `lost_seats`. It also removes `obsolete_info`, and runs
+//! `info_repair`. A task starts with the first call that needs it.
 
 mod guards;
+mod info_repair;
 mod kicks;
 mod lost_seats;
 mod obsolete_info;
@@ -24,6 +25,7 @@ use headcount_presence::{
 };
 
 use self::guards::Guards;
+use self::info_repair::InfoCopies;
 use self::successors::WatchedRosters;
 use super::{RosterBackend, Visit};
 use crate::guard::Connection;
@@ -40,9 +42,10 @@ pub(crate) struct ClusterBackend {
     clock: LoginClock,
     guards: Guards,
     watched: WatchedRosters,
+    info_copies: InfoCopies,
     kicks_task: OnceLock<()>,
     lost_seats_task: OnceLock<()>,
-    info_task: OnceLock<()>,
+    info_tasks: OnceLock<()>,
 }
 
 impl ClusterBackend {
@@ -54,9 +57,10 @@ impl ClusterBackend {
             clock: LoginClock::default(),
             guards: Guards::default(),
             watched: WatchedRosters::default(),
+            info_copies: InfoCopies::default(),
             kicks_task: OnceLock::new(),
             lost_seats_task: OnceLock::new(),
-            info_task: OnceLock::new(),
+            info_tasks: OnceLock::new(),
         }
     }
 
@@ -69,7 +73,7 @@ impl ClusterBackend {
             // A node's first query builds the index, in which the guard finds its player's sessions.
             Box::pin(self.presence.count_players(visit.roster.as_bytes())).await?;
         }
-        self.presence.remove_obsolete_info(visit.roster.as_bytes());
+        self.discard_obsolete_info(visit.roster.as_bytes());
         let list = || {
             self.topic(visit.roster)
                 .sessions_of(visit.player.as_bytes())
@@ -132,6 +136,14 @@ impl ClusterBackend {
             None => self.write_login(visit, &value, login).await?,
         };
         Ok((login, tracked))
+    }
+
+    /// Makes sure that this node removes and repairs info.
+    fn maintain_info(self: &Arc<Self>) {
+        self.info_tasks.get_or_init(|| {
+            self.tasks.spawn(Arc::clone(self).remove_obsolete_info());
+            self.tasks.spawn(Arc::clone(self).repair_info());
+        });
     }
 
     /// A new login time, which is later than the player's kick order and than these sessions.
@@ -221,7 +233,7 @@ impl RosterBackend for Arc<ClusterBackend> {
     }
 
     async fn set_info(&self, roster: &str, info: &[u8]) -> Result<()> {
-        self.collect_obsolete_info();
+        self.maintain_info();
         self.presence.set_roster_info(roster.as_bytes(), info).await
     }
 
@@ -308,7 +320,7 @@ impl RosterBackend for Arc<ClusterBackend> {
     fn add_guard(&self, connection: &Arc<Connection>) {
         self.guards.insert(Arc::clone(connection));
         self.follow_kicks();
-        self.collect_obsolete_info();
+        self.maintain_info();
         // An order that has arrived during the login has not found this guard.
         let (names, can_be_replaced) = (connection.names(), connection.can_be_replaced());
         let session = OrderTarget::Session(connection.reference());
