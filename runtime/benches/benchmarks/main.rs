@@ -10,6 +10,7 @@
 
 mod actors;
 mod backends;
+mod capacity;
 mod clients;
 mod cluster;
 mod compare;
@@ -35,10 +36,11 @@ use harness::measure::{BENCH_FLAG, subprocess};
 /// A benchmark's entry point. It takes the arguments that follow its name.
 type Run = fn(&[String]);
 
-const BENCHMARKS: [(&str, Run); 20] = [
+const BENCHMARKS: [(&str, Run); 21] = [
     ("actors", actors::run),
     ("atomic", cluster::atomic::run),
     ("backends", backends::run),
+    ("capacity", capacity::run),
     ("clients", clients::run),
     ("cluster-size", cluster::cluster_size::run),
     ("compare", compare::run),
@@ -59,12 +61,11 @@ const BENCHMARKS: [(&str, Run); 20] = [
 ];
 
 /// The arguments with which a full run repeats a benchmark, after running it without any.
-const VARIANTS: [(&str, &str); 10] = [
+const VARIANTS: [(&str, &str); 9] = [
     ("actors", "snapshots"),
     ("actors", "alarms"),
     ("disk", "load"),
     ("disk", "written"),
-    ("players", "most"),
     ("players", "quiet"),
     ("resp", "steady"),
     ("resp", "acl"),

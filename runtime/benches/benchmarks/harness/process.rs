@@ -7,6 +7,22 @@ pub(crate) fn cpu_micros(process: &Child) -> f64 {
     sum_over_threads(process, "schedstat", |stat| stat.split(' ').next()) / 1e3
 }
 
+/// The CPU time of the thread that has started the process, in microseconds.
+pub(crate) fn main_thread_micros(process: &Child) -> f64 {
+    let stat = std::fs::read_to_string(format!("/proc/{}/schedstat", process.id()));
+    let stat = stat.expect("this needs Linux");
+    let nanos = stat.split(' ').next().and_then(|it| it.parse::<f64>().ok());
+    nanos.expect("a running process") / 1e3
+}
+
+/// The packets that all processes have sent over loopback.
+pub(crate) fn loopback_packets() -> f64 {
+    let devices = std::fs::read_to_string("/proc/net/dev").expect("this needs Linux");
+    let counters = devices.split_once(" lo:").map(|it| it.1.split_whitespace());
+    let packets = counters.and_then(|mut it| it.nth(1)?.parse().ok());
+    packets.expect("a loopback device")
+}
+
 /// How often the running threads have gone to sleep, and so have been woken.
 pub(crate) fn wake_ups(process: &Child) -> f64 {
     sum_over_threads(process, "status", |status| {

@@ -26,7 +26,11 @@ impl Server {
     }
 
     pub(crate) fn valkey() -> Result<Self, Unavailable> {
-        Self::redis_with("valkey-server", &[])
+        Self::valkey_with(&[])
+    }
+
+    pub(crate) fn valkey_with(settings: &[&str]) -> Result<Self, Unavailable> {
+        Self::redis_with("valkey-server", settings)
     }
 
     /// Redis with two replicas. Each process has these settings.

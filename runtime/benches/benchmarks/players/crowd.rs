@@ -101,12 +101,8 @@ impl Crowd {
 }
 
 impl Window {
-    pub(super) fn percentile(&self, share: f64) -> Duration {
-        percentile(&self.latencies, share)
-    }
-
     pub(super) fn percentile_ms(&self, share: f64) -> f64 {
-        self.percentile(share).as_secs_f64() * 1e3
+        percentile(&self.latencies, share).as_secs_f64() * 1e3
     }
 }
 

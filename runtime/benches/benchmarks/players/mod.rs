@@ -5,7 +5,6 @@
 //! builds both lobbies, unless `LOBBY_DIRECTORY` has their executables.
 //!
 //! - `[COUNT [ROUNDS]]` compares CPU time and latency. The clients' CPU time is not counted.
-//! - `most` adds players until the 99th percentile exceeds 50 ms. The clients share the cores.
 //! - `quiet` holds 50,000 quiet players, and kills a server while some others talk.
 
 mod crowd;
@@ -28,21 +27,16 @@ const ROUNDS: usize = 5;
 const WARM_UP: Duration = Duration::from_secs(2);
 const WINDOW: Duration = Duration::from_secs(8);
 
-const LATENCY_LIMIT: Duration = Duration::from_millis(50);
-const STEP: usize = 600;
-const MAX_PLAYERS: usize = 60_000;
-
 const QUIET_PLAYERS: usize = 50_000;
 const TALKING_PLAYERS: usize = 600;
 /// It covers the detection of the crash, and the lobby's delay of leaves.
 const CRASH_WINDOW: Duration = Duration::from_secs(15);
 
 pub(crate) fn run(args: &[String]) {
-    headcount_cluster::platform::open_files::raise_limit(2 * MAX_PLAYERS as u64);
+    headcount_cluster::platform::open_files::raise_limit(2 * QUIET_PLAYERS as u64);
     let number = |index: usize| args.get(index).map(|it| it.parse().expect("a number"));
     let measuring = async {
         match args.first().map(String::as_str) {
-            Some("most") => find_most().await,
             Some("quiet") => hold_quiet().await,
             Some("--hold") => hold(number(1).expect("a server"), number(2).expect("a port")).await,
             Some("--share") => memory::print_share(QUIET_PLAYERS).await,
@@ -84,26 +78,6 @@ async fn compare(players: usize, rounds: usize) {
     for (layout, [cpu, wake_ups, middle, tail]) in Layout::ALL.into_iter().zip(medians) {
         let ratio = medians[0][0] / cpu;
         println!("{layout:16}{cpu:8.0}{ratio:16.2}{wake_ups:10.1}{middle:8.2}{tail:8.2}");
-    }
-}
-
-async fn find_most() {
-    for layout in Layout::ALL {
-        let lobby = Lobby::start(layout);
-        let (mut crowd, mut most) = (Crowd::new(&lobby.ports), 0);
-        let is_served = |it: Window| it.lost == 0 && it.percentile(0.99) <= LATENCY_LIMIT;
-        while most < MAX_PLAYERS {
-            crowd.add_talking(STEP).await;
-            sleep(WARM_UP / 2).await;
-            // One window may be spoiled by the machine.
-            if !is_served(crowd.observe(WINDOW / 4).await)
-                && !is_served(crowd.observe(WINDOW / 2).await)
-            {
-                break;
-            }
-            most += STEP;
-        }
-        println!("{layout:16}{most:8} players within {LATENCY_LIMIT:?} at the 99th percentile");
     }
 }
 
