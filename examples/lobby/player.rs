@@ -7,11 +7,12 @@ use actix_ws::{Message as Frame, MessageStream, Session};
 use futures::StreamExt as _;
 use headcount::channel::Received;
 use headcount::data::Hash;
-use headcount::roster::Update;
+use headcount::roster::JsonUpdate;
 use headcount::tracking::CountUpdate;
 use headcount::{AnyNode, Channel, DisconnectReason};
 use headcount_examples::launcher::BoxError;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use tokio::time::{interval, timeout};
 
 /// The listed rooms. Any other name is a private room.
@@ -42,9 +43,9 @@ struct Chat {
 #[serde(rename_all = "lowercase")]
 enum Output {
     Rooms(CountUpdate),
-    Presence(Update<()>),
-    Friends(Update<Status>),
-    Chat(Chat),
+    Presence(JsonUpdate),
+    Friends(JsonUpdate),
+    Chat(Box<RawValue>),
     Notice(String),
     Full(bool),
     Kicked(bool),
@@ -124,13 +125,13 @@ pub(crate) async fn serve(
     loop {
         let output = tokio::select! {
             Some(update) = rooms.recv() => Output::Rooms(update),
-            Some(update) = here.recv() => Output::Presence(update),
-            Some(update) = friends.recv() => Output::Friends(update),
-            Some(received) = messages.recv() => match received {
+            Some(update) = here.recv_json() => Output::Presence(update),
+            Some(update) = friends.recv_json() => Output::Friends(update),
+            Some(received) = messages.recv_json() => match received {
                 Received::Message(message) => Output::Chat(message),
                 _ => notice("Some messages may be missing."),
             },
-            Some(received) = inbox.recv() => match received {
+            Some(received) = inbox.recv_json() => match received {
                 Received::Message(message) => Output::Chat(message),
                 _ => continue, // the chat reports a gap too
             },

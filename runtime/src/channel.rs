@@ -33,6 +33,7 @@ use headcount_presence::api::json::{self, Codec};
 use headcount_presence::{Event, Presence as _, Result, Subscription};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
 
 use crate::any_presence::AnyPresence;
 
@@ -123,6 +124,28 @@ pub struct Messages<T> {
     channel: Channel<T>,
 }
 
+impl<T> Messages<T> {
+    /// Like [`recv`](Self::recv), for a server that only forwards the message. It is the publisher's JSON text,
+    /// with any fields that `T` lacks, and is `Undecodable` only if it is not valid JSON.
+    pub async fn recv_json(&mut self) -> Option<Received<Box<RawValue>>> {
+        let event = self.subscription.next().await?;
+        Some(self.decode(event))
+    }
+
+    fn decode<U: DeserializeOwned>(&self, event: Event) -> Received<U> {
+        let Channel { codec, name, .. } = &self.channel;
+        match event {
+            Event::Message { payload, .. } => match codec.decode(name, &payload) {
+                Some(message) => Received::Message(message),
+                None => Received::Undecodable(payload),
+            },
+            Event::Gap { missed } => Received::Gap { missed },
+            // `Event` is not exhaustive.
+            _ => Received::Gap { missed: None },
+        }
+    }
+}
+
 impl<T: DeserializeOwned> Messages<T> {
     /// Receives the next item, or `None` once the node has stopped. Cancel safe: dropping the future
     /// loses no message.
@@ -144,16 +167,7 @@ impl<T: DeserializeOwned> Stream for Messages<T> {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Received<T>>> {
         let event = ready!(self.subscription.poll_next_unpin(context));
-        let Channel { codec, name, .. } = &self.channel;
-        Poll::Ready(event.map(|event| match event {
-            Event::Message { payload, .. } => match codec.decode(name, &payload) {
-                Some(message) => Received::Message(message),
-                None => Received::Undecodable(payload),
-            },
-            Event::Gap { missed } => Received::Gap { missed },
-            // `Event` is not exhaustive.
-            _ => Received::Gap { missed: None },
-        }))
+        Poll::Ready(event.map(|it| self.decode(it)))
     }
 }
 

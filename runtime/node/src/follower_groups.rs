@@ -112,8 +112,7 @@ impl Group {
     fn push(&self, update: &GroupUpdate) {
         let changes = update.changes.iter().map(|change| {
             let key = String::from_utf8_lossy(&change.key);
-            let sessions = self.roster.decode_sessions(&change.sessions);
-            let sessions = (!sessions.is_empty()).then(|| to_json(&sessions));
+            let sessions = (change.player.as_ref()).map(|it| self.roster.sessions_json(it));
             (key, sessions, change.has_arrived, &change.members)
         });
         let text = to_json(&(update.snapshot_of, changes.collect::<Vec<_>>()));

@@ -36,6 +36,6 @@
 pub use headcount_presence::api::track::{FollowerGroup, GroupUpdate};
 pub use headcount_presence::internal::Cause;
 pub use headcount_rosters::{
-    Follower, Guard, List, Listing, ListingPage, ListingUpdate, ListingUpdates, OfflineEvent,
-    OfflineEvents, Page, Roster, Rosters, Session, Update, Updates,
+    Follower, Guard, JsonUpdate, List, Listing, ListingPage, ListingUpdate, ListingUpdates,
+    OfflineEvent, OfflineEvents, Page, Roster, Rosters, Session, Update, Updates,
 };

@@ -3,11 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Wake, Waker};
+use std::time::Duration;
 
 use futures::StreamExt as _;
+use headcount::channel::Received;
 use headcount::config::Limits;
-use headcount::{Error, Node, block_on, call};
+use headcount::roster::Update;
+use headcount::{Error, Node, Presence as _, Tracking as _, block_on, call};
 use runtime_harness::nodes::nodes;
+use serde_json::{Value, json};
 
 async fn alone(configure: impl FnOnce(&mut Limits)) -> Node {
     let mut limits = Limits::default();
@@ -67,15 +71,15 @@ fn bytes_per_follower(name: impl Fn(usize) -> String) -> i64 {
 }
 
 #[test]
-fn following_a_hundred_players_takes_under_12_kb() {
+fn following_a_hundred_players_takes_under_4_kb() {
     let short_names = bytes_per_follower(|player| format!("player-{player}"));
     let long_names = bytes_per_follower(|player| format!("{player:036}"));
     println!("bytes for each follower: {short_names}, or {long_names} with names of 36 bytes");
-    assert!(short_names.max(long_names) < 12_000);
+    assert!(short_names.max(long_names) < 4_000);
 }
 
 #[tokio::test]
-async fn a_follower_whose_queue_overflows_reports_exactly_the_changes() {
+async fn a_follower_with_more_changes_than_a_watch_queues_reports_exactly_the_changes() {
     let node = alone(|limits| limits.watcher_queue = 2).await;
     let online = node.roster::<u32>("online");
     let _unchanged = online.track("a", &1).await.unwrap();
@@ -156,8 +160,127 @@ fn a_game_loop_uses_a_roster_and_a_channel_without_a_runtime() {
         Some(8)
     );
     call!(chat.publish(&level)).detach();
-    assert_eq!(
-        messages.try_recv(),
-        Ok(headcount::channel::Received::Message(7))
-    );
+    assert_eq!(messages.try_recv(), Ok(Received::Message(7)));
+}
+
+#[tokio::test]
+async fn json_updates_equal_the_typed_ones() {
+    let node = alone(|_| ()).await;
+    let online = (node.roster::<Value>("online")).reconnect_window(Duration::from_secs(60));
+    let names = ["ann", "\"b\\o\nb\u{2028}", "zoë"];
+    let mut followers =
+        [online.follow(names).await, online.follow(names).await].map(Result::unwrap);
+    let mut watches = [online.watch().await, online.watch().await].map(Result::unwrap);
+    let mut compare = async || {
+        let ([follower, json_follower], [watch, json_watch]) = (&mut followers, &mut watches);
+        let typed = [follower.recv().await, watch.recv().await];
+        let forwarded = [
+            json_follower.recv_json().await,
+            json_watch.recv_json().await,
+        ];
+        assert_eq!(typed[0], typed[1]);
+        for (typed, forwarded) in typed.into_iter().zip(forwarded) {
+            let expected = serde_json::to_string(&typed.unwrap()).unwrap();
+            assert_eq!(forwarded.unwrap().to_string(), expected);
+        }
+    };
+    let mut guards = Vec::new();
+    for name in names.iter().chain(&names[..1]) {
+        guards.push(online.track(name, &json!({ "text": name })).await.unwrap());
+        compare().await;
+    }
+    guards[1].update(&json!([1.5, null])).await.unwrap();
+    compare().await;
+    drop(guards.pop());
+    compare().await;
+    guards.remove(2).end().await.unwrap();
+    compare().await;
+}
+
+#[tokio::test]
+async fn a_value_that_is_not_valid_json_is_not_forwarded() {
+    const INJECTION: &str = r#"1}],"eve":[{"meta":2"#;
+    let node = alone(|_| ()).await;
+    let _ann = node
+        .presence()
+        .track("online", "ann", INJECTION)
+        .await
+        .unwrap();
+    let mut follower = node.roster::<u32>("online").follow(["ann"]).await.unwrap();
+    let update: Update<u32> =
+        serde_json::from_str(&follower.recv_json().await.unwrap().to_string()).unwrap();
+    assert!(update.players.keys().eq(["ann"]) && update.players["ann"][0].meta.is_none());
+
+    let mut messages = node.channel::<u32>("chat").subscribe().await.unwrap();
+    for text in [INJECTION, r#"{"new": true}"#] {
+        node.presence().publish("chat", text).await.unwrap();
+    }
+    assert!(matches!(
+        messages.recv_json().await,
+        Some(Received::Undecodable(_))
+    ));
+    let next = messages.recv_json().await;
+    assert!(matches!(next, Some(Received::Message(it)) if it.get() == r#"{"new": true}"#));
+}
+
+#[test]
+fn a_change_is_read_and_encoded_once_for_all_followers() {
+    let node = block_on(Node::builder("alone").listen("127.0.0.1:0").start()).unwrap();
+    let online = node.roster::<String>("online");
+    let star = block_on(online.track("star", &String::new())).unwrap();
+    let mut fans = [(); 100].map(|()| block_on(online.follow(["star"])).unwrap());
+    let mut forward = || fans.each_mut().map(|it| block_on(it.recv_json()).unwrap());
+    forward();
+    let status = "x".repeat(100_000);
+    star.set_meta(&status).unwrap();
+    let memory = allocation_counter::measure(|| drop(forward()));
+    assert!(memory.bytes_total < 10 * status.len() as u64, "{memory:?}");
+}
+
+#[test]
+fn a_follower_that_never_reads_takes_no_more_memory_and_misses_nothing() {
+    let node = block_on(Node::builder("alone").listen("127.0.0.1:0").start()).unwrap();
+    let online = node.roster::<u32>("online");
+    let ann = block_on(online.track("ann", &0)).unwrap();
+    let mut followers = [(); 101].map(|()| block_on(online.follow(["ann"])).unwrap());
+    for follower in &mut followers {
+        follower.try_recv().unwrap();
+    }
+    let memory = allocation_counter::measure(|| {
+        for level in 1..=5_000 {
+            ann.set_meta(&level).unwrap();
+            followers[0].try_recv().unwrap();
+        }
+    });
+    // A list of all changes would take 2 MB.
+    assert!(memory.bytes_current < 1_000_000, "{memory:?}");
+    let update = followers[1].try_recv().unwrap();
+    assert_eq!(update.players["ann"][0].meta, Some(5_000));
+}
+
+/// Each thread writes one player and follows all, so another thread often dispatches its write.
+#[test]
+fn a_follower_has_its_own_threads_write_at_once_while_others_write_and_follow() {
+    let node = block_on(Node::builder("alone").listen("127.0.0.1:0").start()).unwrap();
+    let (online, names) = (node.roster::<u32>("online"), ["a", "b", "c", "d"]);
+    let play = |name: &str| {
+        let me = block_on(online.track(name, &0)).unwrap();
+        let mut follower = block_on(online.follow(names)).unwrap();
+        for level in 1..2_000 {
+            if level % 50 == 0 {
+                follower = block_on(online.follow(names)).unwrap();
+            }
+            me.set_meta(&level).unwrap();
+            assert_eq!(
+                follower.try_recv().unwrap().players[name][0].meta,
+                Some(level)
+            );
+        }
+    };
+    std::thread::scope(|scope| {
+        for name in names {
+            scope.spawn(move || play(name));
+        }
+    });
+    assert_eq!(node.stats().presence.watches, 0);
 }

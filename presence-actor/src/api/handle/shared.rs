@@ -329,7 +329,7 @@ impl Shared {
         }
     }
 
-    /// Ends a write, and wakes the actor when there is something to send.
+    /// Ends a write. It wakes the actor when there is something to send, and the followers of changed players.
     #[inline]
     fn unlock_and_wake(
         &self,
@@ -337,9 +337,13 @@ impl Shared {
         unlock: impl FnOnce(RwLockWriteGuard<'_, State>),
     ) {
         let output = state.take_output();
+        let followers = state.replica.keyspace.watches.presences.take_undispatched();
         unlock(state);
         if output {
             self.wake();
+        }
+        if let Some(followers) = followers {
+            followers.iter().for_each(|it| it.dispatch());
         }
     }
 

@@ -30,6 +30,18 @@ impl<V: Clone + PartialEq> Changes<V> {
         outdated: Outdated,
         mut current: BTreeMap<Bytes, V>,
     ) -> Self {
+        if map.is_empty() {
+            let arrival = |new: &V| Change {
+                old: None,
+                new: Some(new.clone()),
+            };
+            *map = current;
+            return Self(
+                map.iter()
+                    .map(|(name, it)| (name.clone(), arrival(it)))
+                    .collect(),
+            );
+        }
         let names = match outdated {
             Outdated::All => map.keys().chain(current.keys()).cloned().collect(),
             Outdated::Names(names) => names,
@@ -37,15 +49,20 @@ impl<V: Clone + PartialEq> Changes<V> {
         let mut changes = Self::default();
         for name in names {
             let new = current.remove(&name);
-            if map.get(&name) != new.as_ref() {
-                let old = match new.clone() {
-                    Some(new) => map.insert(name.clone(), new),
-                    None => map.remove(&name),
-                };
-                changes.0.insert(name, Change { old, new });
-            }
+            changes.set(map, name, new);
         }
         changes
+    }
+
+    /// Gives a name in `map` a value or none, and records that if it is a change.
+    pub(super) fn set(&mut self, map: &mut BTreeMap<Bytes, V>, name: Bytes, new: Option<V>) {
+        if map.get(&name) != new.as_ref() {
+            let old = match new.clone() {
+                Some(new) => map.insert(name.clone(), new),
+                None => map.remove(&name),
+            };
+            self.0.insert(name, Change { old, new });
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -86,18 +86,6 @@ impl<V: View> Reader<V> {
     }
 
     pub(super) fn poll_next(&mut self, waker: &Waker) -> Poll<Option<V::Item>> {
-        self.poll_with(waker, |view, changes| match changes {
-            Some(changes) => view.item_of(changes),
-            None => view.snapshot_before(&Changes::default()),
-        })
-    }
-
-    /// Makes the next item from the view and its unread changes, which are `None` for the first.
-    pub(super) fn poll_with<T>(
-        &mut self,
-        waker: &Waker,
-        item: impl FnOnce(&V, Option<&Changes<V::Value>>) -> T,
-    ) -> Poll<Option<T>> {
         let feed = &self.feed;
         // A task that selects among several streams polls each of them whenever one has an item.
         if let Some((registered, generation)) = &self.waiting
@@ -112,12 +100,12 @@ impl<V: View> Reader<V> {
         let mut state = feed.state.lock();
         let has_ended = feed.refresh(&mut state);
         let Some(position) = self.position.replace(state.backlog.acquire()) else {
-            return Poll::Ready(Some(item(&state.view, None)));
+            return Poll::Ready(Some(state.view.snapshot_before(&Changes::default())));
         };
         let changes = state.backlog.since(&position);
         state.backlog.release(position);
         if !changes.is_empty() {
-            Poll::Ready(Some(item(&state.view, Some(&changes))))
+            Poll::Ready(Some(state.view.item_of(&changes)))
         } else if has_ended {
             Poll::Ready(None)
         } else {

@@ -1,44 +1,33 @@
-//! Followers of one topic that share a stream, so that a change is read and encoded once for all.
+//! Followers of one topic that share a stream, so that a change crosses into JavaScript once for all.
 //!
-//! The group follows the union of its members' keys. Invariant: after the updates so far, all members
-//! that follow a key know the same sessions of it, namely those that the union has last reported.
+//! The group has a table of its own, and is woken under the state lock, so no later message overtakes a change.
+//! Invariant: after the updates so far, all members that follow a player know the table's sessions of them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
-use bytes::Bytes;
-use smallvec::SmallVec;
-
-use super::follower::{Follower, slices};
-use super::player_changes::PlayerChanges;
+use super::followed_topic::{FollowedTopic, slices};
 use super::player_stream::LocalTopic;
+use super::queries::query;
 use crate::collections::blob::Blob;
-use crate::replica::presences::Present;
-use crate::replica::store::accounting::index_memory::IndexMemory;
+use crate::replica::presences::Player;
+use crate::replica::store::watching::follow_table::{FollowTable, SlotId};
+use crate::replica::store::watching::presence_watches::{Invalidation, Invalidations};
 use crate::types::error::Result;
-
-/// The memory of one member's key, in addition to that of the union's.
-const MEMBERSHIP_BYTES: usize = 48;
-
-/// A queue that overflows makes the group read all its keys again, which a burst of logins must not
-/// cause. A full one takes about 8 MB.
-const QUEUED_INVALIDATIONS: usize = 1 << 18;
 
 /// The caller's number for a follower in a group.
 type MemberId = u64;
 
-/// In ascending order.
-type Members = SmallVec<MemberId, 2>;
-
 /// Followers that share a stream of [`GroupUpdate`]s, and count as one watch.
 #[allow(missing_debug_implementations)] // its contents are players' data
 pub struct FollowerGroup {
-    union: Follower<Members>,
-    keys_of: BTreeMap<MemberId, BTreeSet<Blob>>,
-    memberships: usize,
-    memory: IndexMemory,
+    topic: FollowedTopic,
+    invalidations: Invalidations,
+    table: FollowTable<MemberId>,
+    slots_of: BTreeMap<MemberId, BTreeSet<SlotId>>,
     updates: VecDeque<GroupUpdate>,
-    /// The stream's waker, which must stay registered when a call polls the union.
+    /// The stream's waker, which must stay registered when a call reads the invalidations.
     waker: Waker,
 }
 
@@ -47,17 +36,17 @@ pub struct FollowerGroup {
 pub struct GroupUpdate {
     /// The member whose first update this is.
     pub snapshot_of: Option<MemberId>,
-    /// At most one for each key.
+    /// Sorted by key, with at most one for each.
     pub changes: Vec<GroupChange>,
 }
 
 /// A change of one player.
 #[derive(Debug)]
 pub struct GroupChange {
-    /// The player.
-    pub key: Bytes,
-    /// Empty if the player has gone, or is no longer followed.
-    pub sessions: Vec<Present>,
+    /// The player's key.
+    pub key: Blob,
+    /// `None` if they have gone, or are no longer followed.
+    pub player: Option<Arc<Player>>,
     /// Whether these members did not list the player before.
     pub has_arrived: bool,
     /// The members that get the change.
@@ -67,12 +56,20 @@ pub struct GroupChange {
 impl FollowerGroup {
     /// Opens a group without members. It may wait for the presence index.
     pub async fn open(local: LocalTopic) -> Result<Self> {
-        let shared = local.presence.shared();
+        let (shared, topic) = (local.presence.shared(), FollowedTopic::new(&local));
+        query(shared, |_| ()).await?;
+        let (invalidations, memory) = shared.write_topics(|state| {
+            let replica = &mut state.replica;
+            (
+                replica.add_follower_group(&topic.hash_key),
+                replica.index_memory(),
+            )
+        });
         Ok(Self {
-            union: Follower::open(&local, &[], QUEUED_INVALIDATIONS).await?,
-            keys_of: BTreeMap::new(),
-            memberships: 0,
-            memory: shared.write(|state, _| state.replica.index_memory()),
+            topic,
+            invalidations: invalidations?,
+            table: FollowTable::new(memory),
+            slots_of: BTreeMap::new(),
             updates: VecDeque::new(),
             waker: Waker::noop().clone(),
         })
@@ -81,68 +78,52 @@ impl FollowerGroup {
     /// Makes a member follow more keys. A new member gets a snapshot. After an error, the group
     /// follows what it did before.
     pub fn add(&mut self, member: MemberId, keys: &[impl AsRef<[u8]>]) -> Result<()> {
-        let known = self.keys_of.get(&member);
-        let snapshot_of = known.is_none().then_some(member);
-        let mut keys: Vec<Blob> = keys.iter().map(|key| key.as_ref().into()).collect();
-        keys.retain(|key| known.is_none_or(|known| !known.contains(key)));
-        keys.sort_unstable();
-        keys.dedup();
-        let changes = self.read_arrivals(member, &keys);
-        let changes = changes.inspect_err(|_| self.release(member, &keys))?;
-        for key in &mut keys {
-            if let Some((stored, followed)) = self.union.followed_mut(key) {
-                let index = followed.data.partition_point(|it| *it < member);
-                followed.data.insert(index, member);
-                key.clone_from(stored);
-            }
+        self.distribute_changes();
+        let keys: Vec<Blob> = keys.iter().map(|key| key.as_ref().into()).collect();
+        let mut added = Vec::with_capacity(keys.len());
+        let followed = slices(&keys).try_for_each(|slice| self.follow(member, slice, &mut added));
+        followed.inspect_err(|_| self.release(member, &added))?;
+        let arrivals = added.iter().filter_map(|it| {
+            let slot = self.table.slot(*it);
+            let player = Some(slot.player.clone()?);
+            Some(GroupChange::for_member(member, &slot.key, player))
+        });
+        let snapshot_of = (!self.slots_of.contains_key(&member)).then_some(member);
+        self.push(snapshot_of, arrivals.collect());
+        match self.slots_of.get_mut(&member) {
+            Some(known) => known.extend(added),
+            None => drop(self.slots_of.insert(member, added.into_iter().collect())),
         }
-        self.set_memberships(self.memberships + keys.len());
-        match self.keys_of.get_mut(&member) {
-            Some(known) => known.extend(keys),
-            None => drop(self.keys_of.insert(member, keys.into_iter().collect())),
-        }
-        self.push(snapshot_of, changes);
         Ok(())
     }
 
-    /// Reads these players for a member, and brings the other members to the same state.
-    fn read_arrivals(&mut self, member: MemberId, keys: &[Blob]) -> Result<Vec<GroupChange>> {
-        if let Poll::Ready(Some(earlier)) = self.union.poll_next(&self.waker) {
-            self.distribute(earlier);
-        }
-        let mut arrivals = Vec::new();
-        for slice in slices(keys) {
-            self.union.register(slice)?;
-            let mut concurrent = PlayerChanges::default();
-            for (key, sessions) in slice.iter().zip(self.union.read(slice)?) {
-                self.union.compare(key, sessions.clone(), &mut concurrent);
-                if !sessions.is_empty() {
-                    arrivals.push(GroupChange::for_member(member, key, sessions));
-                }
-            }
-            self.distribute(concurrent);
-        }
-        Ok(arrivals)
+    /// Appends the slots that the member did not follow yet to `added`, and reads those that are new.
+    fn follow(&mut self, member: MemberId, keys: &[Blob], added: &mut Vec<SlotId>) -> Result<()> {
+        self.topic.check(keys)?;
+        let first = added.len();
+        added.extend(keys.iter().filter_map(|key| self.table.follow(key, member)));
+        self.table.account();
+        self.topic.add(self.exclusive_keys(&added[first..]));
+        self.topic.refresh(&mut self.table, &added[first..])
     }
 
     /// Makes a member stop following a key. If it lists that player, they are reported as gone.
     pub fn remove(&mut self, member: MemberId, key: &[u8]) {
-        let Some(key) = self.keys_of.get_mut(&member).and_then(|it| it.take(key)) else {
+        let found = self.table.find(key).zip(self.slots_of.get_mut(&member));
+        let Some(id) = found.and_then(|(id, known)| known.take(&id)) else {
             return;
         };
-        if (self.union.followed_mut(&key)).is_some_and(|(_, it)| it.is_present()) {
-            let gone = GroupChange::for_member(member, &key, Vec::new());
-            self.push(None, vec![gone]);
+        let slot = self.table.slot(id);
+        if slot.player.is_some() {
+            self.push(None, vec![GroupChange::for_member(member, &slot.key, None)]);
         }
-        self.set_memberships(self.memberships - 1);
-        self.release(member, [&key]);
+        self.release(member, &[id]);
     }
 
     /// Removes a member with all its keys.
     pub fn leave(&mut self, member: MemberId) {
-        let keys = self.keys_of.remove(&member).unwrap_or_default();
-        self.set_memberships(self.memberships - keys.len());
-        self.release(member, &keys);
+        let slots = self.slots_of.remove(&member).unwrap_or_default();
+        self.release(member, &Vec::from_iter(slots));
     }
 
     /// Takes an update that [`add`](Self::add) or [`remove`](Self::remove) has caused. They do not
@@ -154,33 +135,51 @@ impl FollowerGroup {
     /// Polls the stream, which ends with the node.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<GroupUpdate>> {
         self.waker.clone_from(context.waker());
-        while self.updates.is_empty()
-            && let Some(changes) = ready!(self.union.poll_next(&self.waker))
-        {
-            self.distribute(changes);
+        if self.updates.is_empty() {
+            ready!(self.topic.poll_added(&self.waker));
+            let has_ended = self.distribute_changes();
+            if self.updates.is_empty() && !has_ended {
+                return Poll::Pending;
+            }
         }
         Poll::Ready(self.take_update())
     }
 
-    /// Queues the union's changes for the members that follow them.
-    fn distribute(&mut self, changes: PlayerChanges) {
-        let gone = changes.gone.into_iter().map(|key| (key, Vec::new()));
-        let players = changes.players.into_iter().chain(gone);
-        let addressed = players.filter_map(|(key, sessions)| {
-            let (_, followed) = self.union.followed_mut(&key[..].into())?;
-            (!followed.data.is_empty()).then(|| GroupChange {
-                has_arrived: changes.arrived.binary_search(&key).is_ok(),
-                members: followed.data.to_vec(),
-                key,
-                sessions,
-            })
-        });
-        let addressed = addressed.collect();
-        self.push(None, addressed);
+    /// Queues the changes for the members that follow them. Returns whether the stream has ended.
+    fn distribute_changes(&mut self) -> bool {
+        let (mut stale, mut context) = (Vec::new(), Context::from_waker(&self.waker));
+        let has_ended = loop {
+            let field = match self.invalidations.poll_next(&mut context) {
+                Poll::Ready(Some(Invalidation::One(field))) => Some(field),
+                Poll::Ready(Some(Invalidation::All)) => None,
+                Poll::Ready(None) => break true,
+                Poll::Pending => break false,
+            };
+            self.table
+                .invalidate(field.as_deref(), |id, _| stale.push(id));
+        };
+        let mut changes = Vec::new();
+        for slice in slices(&stale) {
+            let before = slice.iter().map(|it| self.table.slot(*it).player.clone());
+            let before: Vec<_> = before.collect();
+            // A node that has stopped reports no more changes.
+            drop(self.topic.refresh(&mut self.table, slice));
+            let slots = slice.iter().map(|it| self.table.slot(*it)).zip(before);
+            let different = slots.filter(|(slot, before)| slot.player != *before);
+            changes.extend(different.map(|(slot, before)| GroupChange {
+                key: slot.key.clone(),
+                player: slot.player.clone(),
+                has_arrived: before.is_none(),
+                members: slot.followers.to_vec(),
+            }));
+        }
+        self.push(None, changes);
+        has_ended
     }
 
-    fn push(&mut self, snapshot_of: Option<MemberId>, changes: Vec<GroupChange>) {
+    fn push(&mut self, snapshot_of: Option<MemberId>, mut changes: Vec<GroupChange>) {
         if snapshot_of.is_some() || !changes.is_empty() {
+            changes.sort_unstable_by(|a, b| a.key.cmp(&b.key));
             self.updates.push_back(GroupUpdate {
                 snapshot_of,
                 changes,
@@ -188,35 +187,40 @@ impl FollowerGroup {
         }
     }
 
-    /// Removes a member from these keys, and from the union those that then have none.
-    fn release<'a>(&mut self, member: MemberId, keys: impl IntoIterator<Item = &'a Blob>) {
-        let mut unused = Vec::new();
-        for key in keys {
-            let Some((_, followed)) = self.union.followed_mut(key) else {
-                continue;
-            };
-            if let Ok(index) = followed.data.binary_search(&member) {
-                followed.data.remove(index);
-            }
-            if followed.data.is_empty() {
-                unused.push(key.clone());
-            }
+    fn release(&mut self, member: MemberId, slots: &[SlotId]) {
+        self.topic.remove(&self.exclusive_keys(slots));
+        for slot in slots {
+            self.table.unfollow(*slot, member);
         }
-        self.union.forget(&unused);
+        self.table.account();
     }
 
-    fn set_memberships(&mut self, memberships: usize) {
-        self.memberships = memberships;
-        self.memory.set(memberships * MEMBERSHIP_BYTES);
+    /// The keys of those slots that have one member. The group is one follower of its source.
+    fn exclusive_keys(&self, slots: &[SlotId]) -> Vec<Blob> {
+        let slots = slots.iter().map(|it| self.table.slot(*it));
+        let exclusive = slots.filter(|it| self.topic.has_source() && it.followers.len() == 1);
+        exclusive.map(|it| it.key.clone()).collect()
+    }
+}
+
+impl Drop for FollowerGroup {
+    fn drop(&mut self) {
+        while let Some(&member) = self.slots_of.keys().next() {
+            self.leave(member);
+        }
+        if let Some(shared) = self.topic.shared.upgrade() {
+            let (hash_key, queue) = (&self.topic.hash_key, &self.invalidations);
+            shared.write_topics(|state| state.replica.remove_follower_group(hash_key, queue));
+        }
     }
 }
 
 impl GroupChange {
-    fn for_member(member: MemberId, key: &Blob, sessions: Vec<Present>) -> Self {
+    fn for_member(member: MemberId, key: &Blob, player: Option<Arc<Player>>) -> Self {
         Self {
-            key: key.to_bytes(),
-            has_arrived: !sessions.is_empty(),
-            sessions,
+            key: key.clone(),
+            has_arrived: player.is_some(),
+            player,
             members: vec![member],
         }
     }

@@ -5,7 +5,7 @@
 //! it is hidden while its node is Down and removed when the node is Gone. Several sessions under
 //! one tracking key, such as a user id, are separate hash fields.
 //!
-//! A stream keeps a copy of a topic's sessions (`sessions`) or of a prefix's `counts`, and reads again
+//! A stream keeps a copy of a topic's `sessions` or `players`, or of a prefix's `counts`, and reads again
 //! what the core invalidates. An item compares that copy with its state at the previous item, so a
 //! slow reader gets fewer, larger items and never a gap. The streams of one topic or prefix share
 //! that work and its memory (`feed`). `queries` reads the core's index, and so does a
@@ -25,6 +25,7 @@ mod departures;
 mod diffs;
 mod feed;
 mod field_watch;
+mod followed_topic;
 mod follower;
 mod follower_group;
 mod kicks;
@@ -32,6 +33,7 @@ pub(crate) mod linger;
 mod marks;
 mod player_changes;
 mod player_stream;
+mod players;
 mod queries;
 mod roster_info;
 mod seats;
@@ -52,18 +54,22 @@ pub use self::departures::Ending;
 pub use self::diffs::PresenceDiffs;
 #[doc(hidden)] // for rosters
 pub use self::field_watch::{FieldWatch, LocalHash};
+#[doc(hidden)] // for rosters
+pub use self::follower::FollowedPlayers;
 #[doc(hidden)] // for the npm package
 pub use self::follower_group::{FollowerGroup, GroupChange, GroupUpdate};
 #[doc(hidden)] // for rosters
 pub use self::marks::{MarkedPlayer, MarkedRoster};
 #[doc(hidden)] // for rosters
-pub use self::player_changes::PlayerChanges;
+pub use self::player_changes::{PlayerChange, PlayerChanges};
 #[doc(hidden)] // for rosters
-pub use self::player_stream::{AllPlayers, FollowedPlayers, LocalTopic};
+pub use self::player_stream::{AllPlayers, LocalTopic};
 #[doc(hidden)] // for rosters
 pub use self::seats::LostSeat;
 pub use self::tracked::{Tracked, TrackedEntry};
 pub use self::tracking::Tracking;
+#[doc(hidden)] // for rosters
+pub use crate::replica::presences::Player;
 pub use crate::replica::presences::{
     CountUpdate, Diff, PresenceCount, PresencePage, PresenceRef, Presences, Present,
 };

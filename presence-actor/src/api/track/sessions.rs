@@ -4,14 +4,13 @@
 //! Sessions are also listed by key, so the cost of a diff depends on the number of changes, not on the
 //! number of sessions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::changes::{Changes, Outdated};
 use super::feed::View;
-use super::player_changes::PlayerChanges;
 use crate::api::handle::Shared;
 use crate::collections::blob::Blob;
 use crate::replica::presences::{Diff, Presences, Present, StoredRef};
@@ -83,27 +82,6 @@ impl View for TopicSessions {
 }
 
 impl TopicSessions {
-    /// The players whose sessions have changed, or with `None` all.
-    pub(super) fn player_changes(&self, changes: Option<&Changes<Session>>) -> PlayerChanges {
-        let Some(changes) = changes else {
-            let players = by_key(self.by_key.values());
-            return PlayerChanges {
-                is_snapshot: true,
-                arrived: players.keys().cloned().collect(),
-                players,
-                ..PlayerChanges::default()
-            };
-        };
-        let diff = self.item_of(changes);
-        let keys: BTreeSet<&Bytes> = diff.joins.keys().chain(diff.leaves.keys()).collect();
-        PlayerChanges {
-            players: by_key(keys.into_iter().flat_map(|key| self.sessions_of(key))),
-            arrived: diff.arrived,
-            gone: diff.gone,
-            ..PlayerChanges::default()
-        }
-    }
-
     fn sessions_of(&self, key: &Bytes) -> impl Iterator<Item = &Session> + use<'_> {
         let range = (key.clone(), StoredRef::MIN)..=(key.clone(), StoredRef::MAX);
         self.by_key.range(range).map(|(_, session)| session)

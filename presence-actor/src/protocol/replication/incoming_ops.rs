@@ -227,8 +227,6 @@ impl State {
                 (arrival, tail) = (Arrival::Overflow, &[]);
             }
             next += 1;
-            let presences = &mut self.replica.keyspace.watches.presences;
-            *budget = budget.saturating_sub(presences.take_notified_followers());
         }
         drop(transaction);
         if self.origins.get(ix).applied > applied_before {

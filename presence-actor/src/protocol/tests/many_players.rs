@@ -11,7 +11,7 @@ use crate::format::dot::Owner;
 use crate::format::subscription_kind::SubscriptionKind::Topic;
 use crate::protocol::State;
 use crate::pubsub::{Event, Mailbox, Reader};
-use crate::replica::presences::keys::topic_key;
+use crate::replica::presences::keys::{parse_field, topic_key};
 use crate::types::limits::Limits;
 
 const PLAYERS: usize = 6_000;
@@ -162,28 +162,60 @@ fn leaving_a_topic_does_not_visit_its_other_subscribers() {
 }
 
 #[test]
+fn a_change_of_metadata_does_not_search_the_index() {
+    let (mut world, roster) = (World::new(1), topic_key(b"online"));
+    let (now, replica) = (world.now, &mut world.nodes[0].replica);
+    replica.build_presence_index(usize::MAX, now);
+    let (_, field) = replica
+        .track(Owner::NODE, &roster, b"ann", b"1", now)
+        .unwrap();
+    // Only an update of the index would list her again.
+    let (reference, _) = parse_field(&field).unwrap();
+    let index = replica.presence_index_mut().unwrap();
+    assert!(index.remove(b"online", b"ann", reference));
+    for (owner, players) in [(Owner::NODE, 0), (Owner::SHARED, 1)] {
+        replica
+            .hset(owner, &roster, &[&field[..], b"2"], now)
+            .unwrap();
+        let index = replica.presence_index().unwrap();
+        assert_eq!(index.occupancy(b"online").players, players);
+    }
+}
+
+#[test]
 fn followed_players_join_leave_and_crash_in_steps() {
     let (mut world, roster) = (World::new(2), topic_key(b"online"));
     let now = world.now;
     let names: Vec<String> = (0..PLAYERS).map(|it| it.to_string()).collect();
     let replica = &mut world.nodes[0].replica;
     replica.build_presence_index(usize::MAX, now);
+    let followers = replica.add_follower(&roster).unwrap();
     // Each player has 20 followers.
-    let followers: Vec<_> = (names.chunks(FRIENDS).cycle().take(20 * PLAYERS / FRIENDS))
+    let ids: Vec<_> = (names.chunks(FRIENDS).cycle().take(20 * PLAYERS / FRIENDS))
         .map(|friends| {
-            let (id, queue) = replica.add_follower(&roster, 0).unwrap();
+            let mut directory = followers.lock();
+            let (id, _) = directory.add();
             for friend in friends {
-                replica.followers_mut(&roster).follow(friend.as_bytes(), id);
+                let slot = directory
+                    .table
+                    .follow(&friend.as_bytes().into(), id)
+                    .unwrap();
+                directory.table.refresh(slot, |_| Vec::new());
             }
-            queue
+            id
         })
         .collect();
     let take_invalidations = || -> usize {
-        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-        let mut count = |queue: &Mailbox<_>| {
-            std::iter::from_fn(|| queue.poll_next(&mut context).is_ready().then_some(())).count()
-        };
-        followers.iter().map(|queue| count(queue)).sum()
+        followers.dispatch();
+        let mut directory = followers.lock();
+        let changed = ids
+            .iter()
+            .flat_map(|id| directory.take_changed::<Vec<_>>(*id));
+        let changed: Vec<_> = changed.collect();
+        for slot in &changed {
+            directory.table.refresh(*slot, |_| Vec::new());
+        }
+        changed.len()
     };
 
     let replica = &mut world.nodes[1].replica;

@@ -10,6 +10,7 @@ mod json;
 pub(crate) mod keys;
 pub(crate) mod login;
 pub(crate) mod mark;
+pub(crate) mod player;
 mod query_results;
 mod reference;
 mod reservations;
@@ -17,6 +18,7 @@ mod topic_copy;
 mod types;
 pub(crate) mod visit;
 
+pub use self::player::Player;
 pub use self::query_results::{CountUpdate, PresenceCount, PresencePage, TopicListing};
 pub use self::reference::{PresenceRef, StoredRef};
 pub use self::topic_copy::presences_from_fields;

@@ -18,6 +18,7 @@ use crate::replica::presences::{PresencePage, Present, StoredRef, TopicListing};
 use crate::replica::store::accounting::index_memory::IndexMemory;
 use crate::replica::store::authors::OriginStatus;
 use crate::replica::store::key_state::Fields;
+use crate::replica::store::watching::presence_watches::{StaleEntry, Writer};
 use crate::types::error::Result;
 use crate::types::reserved_keys::ROSTER_INFO_KEY;
 
@@ -107,7 +108,7 @@ impl Replica {
         };
         let (fields, next) = hash.registers.segment_entries(cursor);
         for (field, _) in fields {
-            self.index_entry(&mut indexer.index, &hash_key, field, now);
+            self.index_entry(&mut indexer.index, &hash_key, field, None, now);
         }
         if next != 0 {
             indexer.unscanned.push((hash_key, next));
@@ -121,9 +122,15 @@ impl Replica {
             return;
         };
         let index = &mut indexer.index;
-        for (hash_key, field) in self.keyspace.watches.presences.take_stale() {
+        let mut stale = self.keyspace.watches.presences.take_stale();
+        for StaleEntry {
+            hash_key,
+            field,
+            writer,
+        } in stale.drain(..)
+        {
             let has_changed = match field {
-                Some(field) => self.index_entry(index, &hash_key, &field, now),
+                Some(field) => self.index_entry(index, &hash_key, &field, writer, now),
                 None => self.index_topic(index, &hash_key, now),
             };
             if has_changed {
@@ -131,6 +138,7 @@ impl Replica {
                 self.keyspace.watches.presences.invalidate_counts(topic);
             }
         }
+        self.keyspace.watches.presences.recycle_stale(stale);
         indexer.memory.set(index.bytes());
         self.presence_indexer = Some(indexer);
     }
@@ -141,13 +149,18 @@ impl Replica {
         index: &mut PresenceIndex,
         hash_key: &[u8],
         field: &[u8],
+        earlier_writer: Option<Writer>,
         now: WallMs,
     ) -> bool {
+        let entry = self.visible_entry(hash_key, field, now);
+        // Only its metadata has changed. A pending sweep of that writer still covers it.
+        if entry.is_some_and(|tag| earlier_writer == Some((tag.origin, tag.owner))) {
+            return false;
+        }
         let Some((reference, key)) = parse_field(field) else {
             return false;
         };
         let topic = &hash_key[KEY_PREFIX.len()..];
-        let entry = self.visible_entry(hash_key, field, now);
         // The guard of a session whose node is only Down may still live.
         let is_abandoned = entry.is_some_and(|tag| {
             tag.owner.is_shared()
@@ -170,7 +183,7 @@ impl Replica {
         let stored = hash.into_iter().flat_map(|hash| hash.registers.iter());
         let mut has_changed = false;
         for field in (listed.iter().map(|it| &it[..])).chain(stored.map(|(it, _)| &it[..])) {
-            has_changed |= self.index_entry(index, hash_key, field, now);
+            has_changed |= self.index_entry(index, hash_key, field, None, now);
         }
         has_changed
     }
@@ -289,7 +302,7 @@ impl<'a> PresenceQueries<'a> {
 }
 
 /// A name for a lookup, on the stack if it has a usual length.
-pub(super) fn concat(prefix: &[u8], rest: &[u8]) -> SmallVec<u8, 96> {
+pub(crate) fn concat(prefix: &[u8], rest: &[u8]) -> SmallVec<u8, 96> {
     let mut name = SmallVec::from(prefix);
     name.extend_from_slice_copy(rest);
     name

@@ -15,7 +15,7 @@ use crate::replica::store::authors::OriginStatus;
 use crate::replica::store::keyspace::Keyspace;
 use crate::replica::store::watching::before_image::BeforeImage;
 use crate::replica::store::watching::change::{Author, Change, WatchEvent};
-use crate::replica::store::watching::followers::{FollowerId, Followers};
+use crate::replica::store::watching::followers::Followers;
 use crate::replica::store::watching::presence_watches::{Invalidations, PresenceSelector};
 use crate::replica::store::watching::watches::{Isolation, Notification, Selector, WatchId};
 use crate::types::error::Result;
@@ -23,6 +23,10 @@ use crate::types::limits::{MAX_WATCHED_ENTRIES, SLICE_ENTRIES};
 
 /// Topics that are queued for the streams of a prefix's counts. Beyond it they read all its topics.
 const MAX_QUEUED_TOPICS: usize = 65_536;
+
+/// After an overflow a group of followers reads all its players again, which a burst of logins must not cause.
+/// A full queue takes about 8 MB.
+const MIN_GROUP_QUEUE: usize = 1 << 18;
 
 impl Replica {
     /// Adds a watcher. Returns its id and its queue.
@@ -82,7 +86,7 @@ impl Replica {
     /// Adds the queue of a topic's or a prefix's streams.
     pub(crate) fn watch_presences(&mut self, selector: &PresenceSelector) -> Result<Invalidations> {
         let (name, capacity) = match selector {
-            PresenceSelector::Sessions(key) => {
+            PresenceSelector::Sessions(key) | PresenceSelector::Players(key) => {
                 self.limits.check_topic_key(key)?;
                 (key, self.limits.watcher_queue)
             }
@@ -100,17 +104,29 @@ impl Replica {
         self.keyspace.watches.presences.remove(selector, queue);
     }
 
-    /// Adds a follower of a topic, without keys. Returns its id and its queue.
-    pub(crate) fn add_follower(
-        &mut self,
-        hash_key: &[u8],
-        min_queue: usize,
-    ) -> Result<(FollowerId, Invalidations)> {
+    /// Counts one more follower of a topic. Returns what they share.
+    pub(crate) fn add_follower(&mut self, hash_key: &[u8]) -> Result<Arc<Followers>> {
         self.limits.check_topic_key(hash_key)?;
         self.check_new_watch(hash_key)?;
-        let queue = Arc::new(Mailbox::new(self.limits.watcher_queue.max(min_queue)));
-        let id = (self.keyspace.watches.presences).add_follower(hash_key, Arc::clone(&queue));
-        Ok((id, queue))
+        let memory = self.index_memory();
+        Ok((self.keyspace.watches.presences).add_follower(hash_key, memory))
+    }
+
+    pub(crate) fn remove_follower(&mut self, hash_key: &[u8]) {
+        self.keyspace.watches.presences.remove_follower(hash_key);
+    }
+
+    /// Adds the queue of a group of followers, which gets every changed field of a topic.
+    pub(crate) fn add_follower_group(&mut self, hash_key: &[u8]) -> Result<Invalidations> {
+        self.limits.check_topic_key(hash_key)?;
+        self.check_new_watch(hash_key)?;
+        let queue = Arc::new(Mailbox::new(self.limits.watcher_queue.max(MIN_GROUP_QUEUE)));
+        (self.keyspace.watches.presences).add_group(hash_key, Arc::clone(&queue));
+        Ok(queue)
+    }
+
+    pub(crate) fn remove_follower_group(&mut self, hash_key: &[u8], queue: &Invalidations) {
+        (self.keyspace.watches.presences).remove_group(hash_key, queue);
     }
 
     /// Whether these keys may be followed. Every key that can be tracked may.
@@ -123,14 +139,6 @@ impl Replica {
             (self.limits).check_value_bytes(StoredRef::DIGITS + key.len())?;
         }
         self.check_memory_limit()
-    }
-
-    pub(crate) fn followers_mut(&mut self, hash_key: &[u8]) -> &mut Followers {
-        self.keyspace.watches.presences.followers_mut(hash_key)
-    }
-
-    pub(crate) fn remove_follower(&mut self, hash_key: &[u8], id: FollowerId) {
-        (self.keyspace.watches.presences).remove_follower(hash_key, id);
     }
 
     /// Ends a watch.
@@ -298,7 +306,7 @@ impl Replica {
         let locations = (self.keyspace.ledger.owned()).presences_after(origin, last.as_ref());
         for location in locations {
             presences.invalidate(&location.hash_key, Some(&location.field));
-            budget = budget.saturating_sub(1 + presences.take_notified_followers());
+            budget = budget.saturating_sub(1);
             if budget == 0 {
                 presences.sweeps.insert(origin, Some(location));
                 return;

@@ -10,6 +10,7 @@
 mod backend;
 mod early_calls;
 mod guard;
+mod json_update;
 mod listings;
 mod login;
 mod login_clock;
@@ -23,6 +24,7 @@ mod streams;
 mod tasks;
 
 pub use self::guard::Guard;
+pub use self::json_update::JsonUpdate;
 pub use self::listings::{Listing, ListingPage, ListingUpdate, ListingUpdates, Rosters};
 pub use self::offline::{OfflineEvent, OfflineEvents};
 pub use self::results::{List, Page, Session, Update};

@@ -1,12 +1,11 @@
 //! A roster's lines in the report of a simulation.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
 use headcount_presence::Error;
 use headcount_presence::api::simulated_call::Outcome;
-use headcount_presence::api::track::{ListingChanges, PlayerChanges};
+use headcount_presence::api::track::{ListingChanges, PlayerChange, PlayerChanges};
 use headcount_presence::simulation::{self, RecordKind, Simulator, record};
 
 use super::results::Decoding;
@@ -75,12 +74,14 @@ fn record_update(roster: &[u8], changes: &PlayerChanges) {
     if changes.is_snapshot {
         deliver("snapshot", &[roster]);
     }
-    let arrived: BTreeSet<_> = changes.arrived.iter().collect();
-    for (key, sessions) in &changes.players {
-        let mut args = vec![roster, key];
-        args.extend(sessions.iter().map(|it| &it.meta[..]));
-        let is_new = arrived.contains(key);
-        deliver(if is_new { "arrived" } else { "changed" }, &args);
+    for PlayerChange {
+        player,
+        has_arrived,
+    } in &changes.players
+    {
+        let mut args = vec![roster, &player.key];
+        args.extend(player.sessions.iter().map(|it| &it.meta[..]));
+        deliver(if *has_arrived { "arrived" } else { "changed" }, &args);
     }
     for key in &changes.gone {
         deliver("gone", &[roster, key]);

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -73,28 +74,38 @@ pub(crate) struct Decoding<M> {
 }
 
 impl<M: DeserializeOwned> Decoding<M> {
-    pub(crate) fn update(&self, changes: PlayerChanges) -> Update<M> {
-        self.record_update(&changes);
+    pub(crate) fn update(&self, changes: &PlayerChanges) -> Update<M> {
+        self.record_update(changes);
+        let players = changes.players.iter().map(|it| &it.player);
         Update {
             snapshot: changes.is_snapshot,
-            players: self.list(changes.players),
-            arrived: changes.arrived.iter().map(|key| text(key)).collect(),
+            players: self.collect(players.map(|it| (&it.key[..], &it.sessions[..]))),
+            arrived: changes.arrived().map(|key| text(key)).collect(),
             gone: changes.gone.iter().map(|key| text(key)).collect(),
             count: changes.count,
         }
     }
 
-    pub(crate) fn list(&self, presences: Presences) -> List<M> {
+    pub(crate) fn list(&self, presences: &Presences) -> List<M> {
+        self.collect(presences.iter().map(|(key, it)| (&key[..], &it[..])))
+    }
+
+    fn collect<'a>(&self, players: impl Iterator<Item = (&'a [u8], &'a [Present])>) -> List<M> {
         let mut list = List::new();
-        for (key, sessions) in presences {
-            // Two keys that are not valid UTF-8 can become equal.
-            let of_key = list.entry(text(&key)).or_default();
-            of_key.append(&mut self.sessions(&sessions));
+        for (key, sessions) in players {
+            let sessions = self.sessions(sessions);
+            match list.entry(text(key)) {
+                Entry::Vacant(entry) => drop(entry.insert(sessions)),
+                // Two keys that are not valid UTF-8 can become equal.
+                Entry::Occupied(entry) => entry.into_mut().extend(sessions),
+            }
         }
         list
     }
+}
 
-    pub(crate) fn sessions(&self, sessions: &[Present]) -> Vec<Session<M>> {
+impl<M> Decoding<M> {
+    pub(crate) fn sessions<T: DeserializeOwned>(&self, sessions: &[Present]) -> Vec<Session<T>> {
         let decode = |session: &Present| Session {
             reference: session.reference,
             meta: self.codec.decode(&self.name, &session.meta),

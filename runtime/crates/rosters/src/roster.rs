@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_presence::api::json::{self, Codec};
-use headcount_presence::api::track::{AllPlayers, FollowedPlayers, FollowerGroup, Source};
+use headcount_presence::api::track::{AllPlayers, FollowedPlayers, FollowerGroup, Player, Source};
 use headcount_presence::internal::Blob;
-use headcount_presence::{Error, Present, Result, Tracking as _};
+use headcount_presence::{Error, Result, Tracking as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -438,7 +438,7 @@ impl<M> Roster<M> {
         let local = self.backend.all_players(self.name()).await?;
         let presences = local.presence.presences(local.topic).await?;
         self.decoding.record_read("list", [], &presences);
-        Ok(self.decoding.list(presences))
+        Ok(self.decoding.list(&presences))
     }
 
     /// Up to `size` players, in the byte order of their keys. `after` is `None` for the first page,
@@ -463,7 +463,7 @@ impl<M> Roster<M> {
         }
         self.decoding.record_read("page", after, &page);
         Ok(Page {
-            players: self.decoding.list(page.presences),
+            players: self.decoding.list(&page.presences),
             next: page.next.as_deref().map(results::text),
         })
     }
@@ -484,7 +484,7 @@ impl<M> Roster<M> {
     /// only its followers. Each follower counts as one of `max_watches`, and its keys count towards
     /// `max_memory_bytes`.
     ///
-    /// A follower of 100 players takes about 8 kB.
+    /// A follower of 100 players takes under 4 kB. The node also keeps each followed player once.
     ///
     /// # Errors
     /// [`Error::TooMany`] beyond `max_watches`, and [`Error::OutOfMemory`].
@@ -515,13 +515,10 @@ impl<M> Roster<M> {
         self.backend.load_players(self.name(), players).await
     }
 
-    /// Decodes the sessions in an update of a group.
+    /// The sessions of a player in an update of a group.
     #[doc(hidden)] // for the npm package
-    pub fn decode_sessions(&self, sessions: &[Present]) -> Vec<Session<M>>
-    where
-        M: DeserializeOwned,
-    {
-        self.decoding.sessions(sessions)
+    pub fn sessions_json<'a>(&self, player: &'a Player) -> &'a str {
+        self.decoding.sessions_json(player).get()
     }
 }
 

@@ -1,6 +1,7 @@
 //! A roster's streams of updates: of all players, or of the followed ones.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll, ready};
@@ -11,6 +12,7 @@ use headcount_presence::Result;
 use headcount_presence::api::track::{AllPlayers, FollowedPlayers};
 use serde::de::DeserializeOwned;
 
+use super::json_update::JsonUpdate;
 use super::results::{Decoding, Update};
 
 /// All players of a roster: a stream of [`Update`]s, which ends with the node.
@@ -51,6 +53,13 @@ macro_rules! stream_of_updates {
             pub(crate) fn new(players: $players, decoding: Decoding<M>) -> Self {
                 Self { players, decoding }
             }
+
+            /// Like [`recv`](Self::recv), for a server that only forwards the update. That is several times
+            /// faster, because it decodes nothing. Both calls take their updates from the same sequence.
+            pub async fn recv_json(&mut self) -> Option<JsonUpdate> {
+                let changes = poll_fn(|context| self.players.poll_next(context)).await?;
+                Some(self.decoding.json_update(changes))
+            }
         }
 
         impl<M: DeserializeOwned> $name<M> {
@@ -78,7 +87,7 @@ macro_rules! stream_of_updates {
             ) -> Poll<Option<Update<M>>> {
                 let Self { players, decoding } = self.get_mut();
                 let changes = ready!(players.poll_next(context));
-                Poll::Ready(changes.map(|changes| decoding.update(changes)))
+                Poll::Ready(changes.map(|changes| decoding.update(&changes)))
             }
         }
 

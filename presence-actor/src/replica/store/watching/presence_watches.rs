@@ -9,20 +9,27 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::followers::{FollowerId, Followers};
+use smallvec::SmallVec;
+
+use super::followers::Followers;
 use crate::collections::blob::Blob;
 use crate::collections::segmented_map::SegmentedMap;
-use crate::format::dot::OriginIx;
+use crate::format::dot::{OriginIx, Owner};
 use crate::pubsub::{Mailbox, MailboxEvent};
 use crate::replica::presences::keys::KEY_PREFIX;
+use crate::replica::store::accounting::index_memory::IndexMemory;
 use crate::replica::store::accounting::owner_index::PresenceLocation;
 use crate::types::reserved_keys::{RESERVED_PREFIX, ROSTER_INFO_KEY};
+
+const MAX_IDLE_STALE_ENTRIES: usize = 16;
 
 /// What a stream follows.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PresenceSelector {
     /// The fields of the topic with this hash key.
     Sessions(Blob),
+    /// The same, for a roster's streams of players.
+    Players(Blob),
     /// The counts of the topics with this prefix.
     Counts(Blob),
 }
@@ -30,7 +37,7 @@ pub(crate) enum PresenceSelector {
 /// What a stream must read again.
 #[derive(Debug)]
 pub(crate) enum Invalidation {
-    /// One field, one followed player, or one topic's counts.
+    /// One field, or one topic's counts.
     One(Blob),
     All,
 }
@@ -50,42 +57,60 @@ impl MailboxEvent for Invalidation {
 
 pub(crate) type Invalidations = Arc<Mailbox<Invalidation>>;
 
-/// A topic's hash key and one of its fields, or `None` for all.
-pub(crate) type StaleEntry = (Blob, Option<Blob>);
+/// What the index must read again.
+#[derive(Debug)]
+pub(crate) struct StaleEntry {
+    pub(crate) hash_key: Blob,
+    /// `None` for all.
+    pub(crate) field: Option<Blob>,
+    /// Who had written the visible entry that a write replaces. If that stays the same, so does the index.
+    pub(crate) writer: Option<Writer>,
+}
+
+pub(crate) type Writer = (OriginIx, Owner);
+
+pub(crate) type Undispatched = SmallVec<Arc<Followers>, 1>;
+
+/// The streams of one topic.
+#[derive(Debug, Default)]
+struct TopicReaders {
+    sessions: Option<Invalidations>,
+    players: Option<Invalidations>,
+    /// These and the groups need the index.
+    followers: Option<Arc<Followers>>,
+    follower_count: usize,
+    groups: Vec<Invalidations>,
+}
 
 #[derive(Debug)]
 pub(crate) struct PresenceWatches {
-    seed: u64,
-    sessions: SegmentedMap<Invalidations>,
+    /// By hash key.
+    topics: SegmentedMap<TopicReaders>,
     /// By the length of the prefix, so that a topic is looked up once for each length.
     counts: BTreeMap<usize, BTreeMap<Blob, Invalidations>>,
-    /// By hash key. They need the index.
-    followers: SegmentedMap<Followers>,
+    undispatched: Undispatched,
     len: usize,
     /// The queues of rosters' own tasks, by hash key. They do not count as watches.
     observers: BTreeMap<Blob, Vec<Invalidations>>,
-    /// What the index must read again. `None` while there is no index.
+    /// `None` while there is no index.
     stale: Option<Vec<StaleEntry>>,
     /// The origins whose entries have been hidden or shown, and the last that has been reported.
     pub(crate) sweeps: BTreeMap<OriginIx, Option<PresenceLocation>>,
     /// How many invalidations have been dropped from full queues.
     pub(crate) missed: u64,
-    notified_followers: usize,
 }
 
 impl PresenceWatches {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            seed,
-            sessions: SegmentedMap::new(seed),
+            topics: SegmentedMap::new(seed),
             counts: BTreeMap::new(),
-            followers: SegmentedMap::new(seed),
+            undispatched: Undispatched::new(),
             len: 0,
             observers: BTreeMap::new(),
             stale: None,
             sweeps: BTreeMap::new(),
             missed: 0,
-            notified_followers: 0,
         }
     }
 
@@ -103,7 +128,8 @@ impl PresenceWatches {
     /// A selector has one queue, which its streams share. This replaces one that is being dropped.
     pub(crate) fn add(&mut self, selector: &PresenceSelector, queue: Invalidations) {
         let replaced = match selector {
-            PresenceSelector::Sessions(key) => self.sessions.insert(key, queue),
+            PresenceSelector::Sessions(key) => self.readers_mut(key).sessions.replace(queue),
+            PresenceSelector::Players(key) => self.readers_mut(key).players.replace(queue),
             PresenceSelector::Counts(prefix) => {
                 let of_length = self.counts.entry(prefix.len()).or_default();
                 of_length.insert(prefix.clone(), queue)
@@ -114,40 +140,66 @@ impl PresenceWatches {
 
     /// Removes a queue, unless it has been replaced.
     pub(crate) fn remove(&mut self, selector: &PresenceSelector, queue: &Invalidations) {
-        let is_current = |it: Option<&Invalidations>| it.is_some_and(|it| Arc::ptr_eq(it, queue));
+        let take =
+            |it: &mut Option<Invalidations>| it.take_if(|it| Arc::ptr_eq(it, queue)).is_some();
         match selector {
-            PresenceSelector::Sessions(key) if is_current(self.sessions.get(key)) => {
-                self.sessions.remove(key);
+            PresenceSelector::Sessions(key) => self.remove_reader(key, |it| take(&mut it.sessions)),
+            PresenceSelector::Players(key) => self.remove_reader(key, |it| take(&mut it.players)),
+            PresenceSelector::Counts(prefix) => {
+                if (self.count_queue(prefix)).is_some_and(|it| Arc::ptr_eq(it, queue)) {
+                    self.len -= 1;
+                    self.counts.retain(|_, of_length| {
+                        of_length.remove(prefix);
+                        !of_length.is_empty()
+                    });
+                }
             }
-            PresenceSelector::Counts(prefix) if is_current(self.count_queue(prefix)) => {
-                self.counts.retain(|_, of_length| {
-                    of_length.remove(prefix);
-                    !of_length.is_empty()
-                });
-            }
-            PresenceSelector::Sessions(_) | PresenceSelector::Counts(_) => return,
         }
-        self.len -= 1;
     }
 
-    pub(crate) fn add_follower(&mut self, hash_key: &[u8], queue: Invalidations) -> FollowerId {
+    /// The first follower's `memory` accounts for all.
+    pub(crate) fn add_follower(&mut self, hash_key: &[u8], memory: IndexMemory) -> Arc<Followers> {
         self.len += 1;
-        self.followers_mut(hash_key).add(queue)
+        let readers = self.readers_mut(hash_key);
+        readers.follower_count += 1;
+        let create = || Arc::new(Followers::new(memory));
+        Arc::clone(readers.followers.get_or_insert_with(create))
     }
 
-    pub(crate) fn followers_mut(&mut self, hash_key: &[u8]) -> &mut Followers {
-        (self.followers).get_or_insert_with(hash_key, || Followers::new(self.seed))
+    pub(crate) fn remove_follower(&mut self, hash_key: &[u8]) {
+        self.remove_reader(hash_key, |readers| {
+            readers.follower_count -= 1;
+            if readers.follower_count == 0 {
+                readers.followers = None;
+            }
+            true
+        });
     }
 
-    /// The follower must have stopped following its keys.
-    pub(crate) fn remove_follower(&mut self, hash_key: &[u8], id: FollowerId) {
-        let followers = self.followers_mut(hash_key);
-        // A node that stops removes all followers.
-        let was_listed = followers.remove(id);
-        if followers.is_empty() {
-            self.followers.remove(hash_key);
+    pub(crate) fn add_group(&mut self, hash_key: &[u8], queue: Invalidations) {
+        self.len += 1;
+        self.readers_mut(hash_key).groups.push(queue);
+    }
+
+    pub(crate) fn remove_group(&mut self, hash_key: &[u8], queue: &Invalidations) {
+        self.remove_reader(hash_key, |readers| {
+            readers.groups.retain(|it| !Arc::ptr_eq(it, queue));
+            true
+        });
+    }
+
+    fn readers_mut(&mut self, hash_key: &[u8]) -> &mut TopicReaders {
+        (self.topics).get_or_insert_with(hash_key, TopicReaders::default)
+    }
+
+    /// `remove` returns whether it has found the reader. A node that stops has removed all.
+    fn remove_reader(&mut self, hash_key: &[u8], remove: impl FnOnce(&mut TopicReaders) -> bool) {
+        if let Some(readers) = self.topics.get_mut(hash_key) {
+            self.len -= usize::from(remove(readers));
+            if readers.followers.is_none() && readers.queues().next().is_none() {
+                self.topics.remove(hash_key);
+            }
         }
-        self.len -= usize::from(was_listed);
     }
 
     pub(crate) fn add_observer(&mut self, hash_key: &[u8], queue: Invalidations) {
@@ -171,14 +223,15 @@ impl PresenceWatches {
     /// Ends all streams.
     pub(crate) fn close(&self) {
         let counts = self.counts.values().flat_map(BTreeMap::values);
-        let followers = self.followers.values().flat_map(Followers::queues);
-        (self
-            .sessions
-            .values()
-            .chain(counts)
-            .chain(followers)
-            .chain(self.observers.values().flatten()))
-        .for_each(|queue| queue.close());
+        let topics = self.topics.values().flat_map(TopicReaders::queues);
+        let observers = self.observers.values().flatten();
+        (topics.chain(counts).chain(observers)).for_each(|queue| queue.close());
+        let followers = self.topics.values().filter_map(|it| it.followers.as_ref());
+        followers.for_each(|it| it.close());
+    }
+
+    pub(crate) fn is_indexing(&self, key: &[u8]) -> bool {
+        self.stale.is_some() && key.starts_with(KEY_PREFIX)
     }
 
     pub(crate) fn start_indexing(&mut self) {
@@ -187,7 +240,7 @@ impl PresenceWatches {
 
     /// Whether changes to a key must be reported.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
-        key.starts_with(KEY_PREFIX) && (self.stale.is_some() || self.sessions.get(key).is_some())
+        key.starts_with(KEY_PREFIX) && (self.stale.is_some() || self.topics.get(key).is_some())
             || key.starts_with(RESERVED_PREFIX) && self.observers.contains_key(key)
             || key == ROSTER_INFO_KEY && !self.counts.is_empty()
     }
@@ -195,6 +248,16 @@ impl PresenceWatches {
     /// Reports that a field, or with `None` the whole key, is about to change. A stream that is
     /// woken cannot read it before the state is unlocked.
     pub(crate) fn invalidate(&mut self, key: &[u8], field: Option<&Blob>) {
+        self.invalidate_entry(key, field, None);
+    }
+
+    /// The same, with the `writer` of the visible entry that is about to be overwritten.
+    pub(crate) fn invalidate_entry(
+        &mut self,
+        key: &[u8],
+        field: Option<&Blob>,
+        writer: Option<Writer>,
+    ) {
         if !key.starts_with(RESERVED_PREFIX) {
             return;
         }
@@ -208,27 +271,37 @@ impl PresenceWatches {
         if !key.starts_with(KEY_PREFIX) {
             return;
         }
-        if let Some(queue) = self.sessions.get(key) {
-            self.missed += queue.push(event()) as u64;
-        }
-        if let Some(followers) = self.followers.get(key) {
-            let (notified, dropped) = followers.invalidate(field);
-            self.notified_followers += notified;
-            self.missed += dropped as u64;
+        if let Some(readers) = self.topics.get(key) {
+            self.missed += readers.queues().map(|it| it.push(event())).sum::<usize>() as u64;
+            let due = readers.followers.iter().filter(|it| it.queue(field));
+            self.undispatched.extend(due.cloned());
         }
         if let Some(stale) = &mut self.stale {
-            stale.push((key.into(), field.cloned()));
+            stale.push(StaleEntry {
+                hash_key: key.into(),
+                field: field.cloned(),
+                writer,
+            });
         }
     }
 
-    /// How many followers have been notified since the last call. Sliced work counts them towards its
-    /// budget, because one change can have many.
-    pub(crate) fn take_notified_followers(&mut self) -> usize {
-        std::mem::take(&mut self.notified_followers)
+    /// The followers that need a [dispatch](Followers::dispatch) when the state has been unlocked.
+    #[inline]
+    pub(crate) fn take_undispatched(&mut self) -> Option<Undispatched> {
+        (!self.undispatched.is_empty()).then(|| std::mem::take(&mut self.undispatched))
     }
 
     pub(crate) fn take_stale(&mut self) -> Vec<StaleEntry> {
         self.stale.as_mut().map_or_default(std::mem::take)
+    }
+
+    /// Keeps the memory of a short list that [`take_stale`](Self::take_stale) has returned.
+    pub(crate) fn recycle_stale(&mut self, emptied: Vec<StaleEntry>) {
+        if let Some(stale) = &mut self.stale
+            && emptied.capacity() <= MAX_IDLE_STALE_ENTRIES
+        {
+            *stale = emptied;
+        }
     }
 
     fn invalidate_info(&mut self, topic: Option<&Blob>) {
@@ -247,5 +320,14 @@ impl PresenceWatches {
                 self.missed += queue.push(Invalidation::One(topic.into())) as u64;
             }
         }
+    }
+}
+
+impl TopicReaders {
+    fn queues(&self) -> impl Iterator<Item = &Invalidations> {
+        self.sessions
+            .iter()
+            .chain(&self.players)
+            .chain(&self.groups)
     }
 }

@@ -360,6 +360,34 @@ impl Watches {
                 self.presences.invalidate(key, None);
             }
         }
+        self.record_before(keys, key, slot, authors);
+    }
+
+    /// Like [`touch`](Self::touch), for a field that is about to get a value.
+    fn touch_value(
+        &mut self,
+        keys: &SegmentedMap<KeyState>,
+        key: &[u8],
+        field: Blob,
+        authors: &Authors,
+    ) {
+        let writer = || {
+            let register = keys.get(key)?.hash()?.registers.get(&field)?;
+            let (tag, ..) = register.winner(authors, |tag| authors.is_visible(tag))?;
+            Some((tag.origin, tag.owner))
+        };
+        let writer = self.presences.is_indexing(key).then(writer).flatten();
+        self.presences.invalidate_entry(key, Some(&field), writer);
+        self.record_before(keys, key, Some(WatchedSlot::Field(field)), authors);
+    }
+
+    fn record_before(
+        &mut self,
+        keys: &SegmentedMap<KeyState>,
+        key: &[u8],
+        slot: Option<WatchedSlot>,
+        authors: &Authors,
+    ) {
         if self.has_watcher(key) {
             let state = keys.get(key);
             let before = self.before_image(key, state, authors);
@@ -443,7 +471,7 @@ impl Watches {
                     .as_chunks::<2>()
                     .0
                     .iter()
-                    .for_each(|pair| touch(key.0, WatchedSlot::Field(pair[0].0.into())));
+                    .for_each(|pair| self.touch_value(keys, key.0, pair[0].0.into(), authors));
             }
             Action::Hdel { key, fields, .. } => {
                 fields
