@@ -13,8 +13,10 @@ use crate::collections::blob::Blob;
 const PLAYER_BYTES: usize = 128;
 const SESSION_BYTES: usize = 176;
 
-/// Equal players have equal digests.
-pub(crate) type Digest = NonZeroU64;
+/// Equal players have equal digests. A follower stores one beside each slot's number, without padding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(Rust, packed(4))]
+pub(crate) struct Digest(NonZeroU64);
 
 /// A tracking key with its sessions.
 #[derive(Debug)]
@@ -30,7 +32,8 @@ pub struct Player {
 
 impl Player {
     /// `None` for no sessions.
-    pub(crate) fn new(key: Blob, sessions: Vec<Present>) -> Option<Arc<Self>> {
+    pub(crate) fn new(key: Blob, mut sessions: Vec<Present>) -> Option<Arc<Self>> {
+        sessions.shrink_to_fit();
         let hash = sessions.iter().fold(0, |seed, session| {
             let seed = seed ^ u64::from(session.is_away);
             let seed = xxh3_64_with_seed(&session.reference.stored().digits(), seed);
@@ -41,7 +44,7 @@ impl Player {
                 key,
                 sessions,
                 json: OnceLock::new(),
-                digest: Digest::new(hash).unwrap_or(Digest::MIN),
+                digest: Digest(NonZeroU64::new(hash).unwrap_or(NonZeroU64::MIN)),
             })
         })
     }
