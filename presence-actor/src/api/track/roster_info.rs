@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::queries::{occupied_topics, query};
 use crate::api::handle::ClusterPresence;
+use crate::collections::blob::Blob;
 use crate::format::dot::{Owner, Tag};
 use crate::protocol::State;
 use crate::replica::presences::TopicListing;
@@ -66,10 +67,12 @@ impl ClusterPresence {
     }
 
     /// Returns a roster's stored info. If it has none, but has a session of this node, `copy` is stored again.
-    pub fn repair_roster_info(&self, topic: &[u8], copy: Option<Bytes>) -> Option<Bytes> {
+    pub fn repair_roster_info(&self, topic: &[u8], copy: Option<Blob>) -> Option<Blob> {
         self.write(|state, _, now| {
-            let stored = state.hget(ROSTER_INFO_KEY, topic, now).ok().flatten();
-            stored.or_else(|| {
+            let origins = &state.origins;
+            let register = state.stored_field(ROSTER_INFO_KEY, topic);
+            let stored = register.and_then(|it| it.winner(origins, |tag| origins.is_visible(tag)));
+            stored.map(|(_, info, _)| info.clone()).or_else(|| {
                 let is_own = |tag: &Tag| state.origins.name(tag.origin) == state.origin();
                 let info = copy.filter(|_| has_session(state, topic, is_own))?;
                 drop((state.replica).hset(Owner::SHARED, ROSTER_INFO_KEY, &[topic, &info], now));

@@ -20,7 +20,7 @@ use super::ClusterBackend;
 const ROSTERS_PER_SLICE: usize = 256;
 
 /// The last info that this node has seen, by roster.
-pub(super) type InfoCopies = Mutex<BTreeMap<Blob, Bytes>>;
+pub(super) type InfoCopies = Mutex<BTreeMap<Blob, Blob>>;
 
 impl ClusterBackend {
     /// Runs before a login is written, so that the login neither inherits nor restores an earlier roster's info.
@@ -55,7 +55,7 @@ impl ClusterBackend {
         }
     }
 
-    fn reconcile_info(&self, copies: &mut BTreeMap<Blob, Bytes>, roster: Blob) {
+    fn reconcile_info(&self, copies: &mut BTreeMap<Blob, Blob>, roster: Blob) {
         let copy = copies.remove(&roster);
         if let Some(info) = self.presence.repair_roster_info(&roster, copy) {
             copies.insert(roster, info);
