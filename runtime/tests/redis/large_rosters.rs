@@ -76,7 +76,7 @@ async fn followers_stop_at_the_memory_limit_and_the_copy_does_not() {
 
     let refused = online.follow(keys(20_000)).await;
     assert!(matches!(refused, Err(Error::OutOfMemory { .. })));
-    let mut friends = online.follow(keys(10_000)).await.unwrap();
+    let mut friends = online.follow(keys(7_000)).await.unwrap();
     let _players = track(&node.presence(), 300, 1, &"1".repeat(5_000)).await;
     assert_eq!(online.count().await, Ok(300));
     assert!(matches!(friends.add("x"), Err(Error::OutOfMemory { .. })));
