@@ -23,7 +23,7 @@ pub(super) struct FollowedTopic {
     pub(super) shared: Weak<Shared>,
     pub(super) hash_key: Blob,
     source: Source,
-    /// The added players whom the source may still be reading. The next update must have them.
+    /// The added players that the source may still be reading. The next update must have them.
     unread: Vec<Blob>,
 }
 

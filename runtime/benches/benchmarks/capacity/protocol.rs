@@ -82,7 +82,7 @@ pub(super) enum Command {
     },
     /// Answers with the number of notices since the last report.
     Progress,
-    /// Answers with the number of players whom the store lists.
+    /// Returns the store's count of online players.
     Online,
     /// Answers with a [`Report`], and begins a new one.
     Report,

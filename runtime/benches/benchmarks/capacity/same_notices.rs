@@ -66,7 +66,7 @@ fn transcript_of(store: StoreKind) -> Transcript {
         let reports = fleet.ask_all::<Report>(&Command::Report);
         let mut newcomer = None;
         for (recipient, text) in reports.into_iter().flat_map(|it| it.kept_notices) {
-            // With Valkey, a player can receive the logout of a friend whom their snapshot already lacks.
+            // With Valkey, a player can receive the logout of a friend who is not in their snapshot.
             if operation == Operation::Session && (text == "[]" || text.starts_with("[[")) {
                 newcomer = Some(recipient.clone());
             } else if newcomer.as_ref() == Some(&recipient) {

@@ -35,7 +35,7 @@ use super::results::Decoding;
 #[derive(Clone)]
 pub struct JsonUpdate(PlayerChanges);
 
-/// The players of an update, each of whom has been encoded.
+/// The players of an update. Their JSON has already been encoded.
 struct Players<'a>(&'a PlayerChanges);
 
 impl<M> Decoding<M> {

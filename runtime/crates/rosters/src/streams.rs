@@ -54,8 +54,8 @@ macro_rules! stream_of_updates {
                 Self { players, decoding }
             }
 
-            /// Like [`recv`](Self::recv), for a server that only forwards the update. That is several times
-            /// faster, because it decodes nothing. Both calls take their updates from the same sequence.
+            /// Like [`recv`](Self::recv), for a server that only forwards the update. It decodes no
+            /// metadata. Both calls take their updates from the same sequence.
             pub async fn recv_json(&mut self) -> Option<JsonUpdate> {
                 let changes = poll_fn(|context| self.players.poll_next(context)).await?;
                 Some(self.decoding.json_update(changes))
