@@ -1,4 +1,5 @@
-//! Platform services for the crates above: threads, timers, listeners, process limits and text files.
+//! Platform services for the crates above: threads, timers, wakers, listeners, process limits and
+//! text files.
 //!
 //! Unlike the rest of this crate, they are not confined to the node's thread.
 
@@ -6,5 +7,6 @@ pub mod executor;
 pub mod open_files;
 pub mod spawner;
 pub mod sync_stream;
+pub mod task_waker;
 pub mod tcp;
 pub mod text;

@@ -7,8 +7,9 @@
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 
+use headcount_cluster::platform::task_waker::TaskWaker;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::queue_budget::{Evictable, PAYLOAD_OVERHEAD_BYTES, QueueBudget, SharedCharge};
@@ -54,7 +55,7 @@ struct Queue<E> {
     behind_since: u64,
     missed: u64,
     closed: bool,
-    waker: Option<Waker>,
+    waker: Option<TaskWaker>,
 }
 
 impl<E: MailboxEvent> Mailbox<E> {
@@ -185,13 +186,7 @@ impl<E: MailboxEvent> Mailbox<E> {
         if queue.closed {
             return Poll::Ready(None);
         }
-        if queue
-            .waker
-            .as_ref()
-            .is_none_or(|waker| !waker.will_wake(context.waker()))
-        {
-            queue.waker = Some(context.waker().clone());
-        }
+        TaskWaker::register(&mut queue.waker, context.waker());
         Poll::Pending
     }
 

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 
+use headcount_cluster::platform::task_waker::TaskWaker;
 use parking_lot::Mutex;
 
 use super::backlog::{Backlog, Position};
@@ -68,7 +69,7 @@ pub(super) struct Reader<V: View> {
 /// The wakers of the waiting streams.
 #[derive(Default)]
 struct Wakers {
-    by_reader: Mutex<BTreeMap<u64, Waker>>,
+    by_reader: Mutex<BTreeMap<u64, TaskWaker>>,
     /// How often they have all been taken and woken. It changes only under the lock.
     generation: AtomicU64,
 }
@@ -96,7 +97,11 @@ impl<V: View> Reader<V> {
         }
         self.waiting = None;
         let generation = feed.wakers.generation();
-        let _previous = feed.wakers.by_reader.lock().insert(self.id, waker.clone());
+        let _previous = feed
+            .wakers
+            .by_reader
+            .lock()
+            .insert(self.id, TaskWaker::new(waker));
         let mut state = feed.state.lock();
         let has_ended = feed.refresh(&mut state);
         let Some(position) = self.position.replace(state.backlog.acquire()) else {
@@ -213,6 +218,6 @@ impl Wake for Wakers {
         self.generation.fetch_add(1, Ordering::Release);
         let wakers = std::mem::take(&mut *by_reader);
         drop(by_reader);
-        wakers.into_values().for_each(Waker::wake);
+        wakers.into_values().for_each(TaskWaker::wake);
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
-use futures::task::AtomicWaker;
+use headcount_cluster::platform::task_waker::TaskWaker;
 use parking_lot::{Mutex, MutexGuard};
 use slab::Slab;
 
@@ -52,7 +52,7 @@ struct Inbox {
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
     is_raised: AtomicBool,
-    waker: AtomicWaker,
+    waker: Mutex<Option<TaskWaker>>,
 }
 
 impl Followers {
@@ -95,7 +95,7 @@ impl Followers {
         self.is_behind.store(!queued.is_empty(), Ordering::Release);
         // A follower that is woken needs the directory at once.
         drop((queued, directory));
-        wakers.into_iter().for_each(Waker::wake);
+        wakers.into_iter().for_each(TaskWaker::wake);
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Directory> {
@@ -106,7 +106,8 @@ impl Followers {
     pub(super) fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
         for (_, inbox) in &self.lock().inboxes {
-            inbox.signal.waker.wake();
+            let waker = inbox.signal.waker.lock().take();
+            waker.into_iter().for_each(TaskWaker::wake);
         }
     }
 
@@ -149,7 +150,7 @@ impl Directory {
 
 impl Inbox {
     /// Returns the follower's waker, if it is waiting.
-    fn push(&mut self, slot: SlotId) -> Option<Waker> {
+    fn push(&mut self, slot: SlotId) -> Option<TaskWaker> {
         let changed = &mut self.changed;
         // This bounds the memory of a follower that never reads.
         if changed.len() == changed.capacity() && changed.len() >= SHORT_LIST {
@@ -159,14 +160,14 @@ impl Inbox {
         }
         changed.push(slot);
         self.signal.is_raised.store(true, Ordering::Release);
-        self.signal.waker.take()
+        self.signal.waker.lock().take()
     }
 }
 
 impl Signal {
     /// Whether the follower has slots to read. If not, `waker` is woken when it has.
     pub(crate) fn poll(&self, waker: &Waker) -> bool {
-        self.waker.register(waker);
+        TaskWaker::register(&mut self.waker.lock(), waker);
         self.is_raised.load(Ordering::Acquire)
     }
 }
