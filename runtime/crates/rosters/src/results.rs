@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -91,16 +90,19 @@ impl<M: DeserializeOwned> Decoding<M> {
     }
 
     fn collect<'a>(&self, players: impl Iterator<Item = (&'a [u8], &'a [Present])>) -> List<M> {
-        let mut list = List::new();
-        for (key, sessions) in players {
-            let sessions = self.sessions(sessions);
-            match list.entry(text(key)) {
-                Entry::Vacant(entry) => drop(entry.insert(sessions)),
-                // Two keys that are not valid UTF-8 can become equal.
-                Entry::Occupied(entry) => entry.into_mut().extend(sessions),
+        let decode = |(key, sessions)| (text(key), self.sessions(sessions));
+        let mut players: Vec<(String, Vec<Session<M>>)> = players.map(decode).collect();
+        // Two keys that are not valid UTF-8 can become equal. Otherwise they are sorted already, and
+        // the map is built without a search.
+        players.sort_by(|a, b| a.0.cmp(&b.0));
+        players.dedup_by(|later, kept| {
+            let is_same = later.0 == kept.0;
+            if is_same {
+                kept.1.append(&mut later.1);
             }
-        }
-        list
+            is_same
+        });
+        players.into_iter().collect()
     }
 }
 
