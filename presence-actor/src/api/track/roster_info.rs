@@ -75,7 +75,10 @@ impl ClusterPresence {
             stored.map(|(_, info, _)| info.clone()).or_else(|| {
                 let is_own = |tag: &Tag| state.origins.name(tag.origin) == state.origin();
                 let info = copy.filter(|_| has_session(state, topic, is_own))?;
-                drop((state.replica).hset(Owner::SHARED, ROSTER_INFO_KEY, &[topic, &info], now));
+                // It fails only on a node that has stopped.
+                drop(state.replica.beyond_memory_limit(|replica| {
+                    replica.hset(Owner::SHARED, ROSTER_INFO_KEY, &[topic, &info], now)
+                }));
                 Some(info)
             })
         })

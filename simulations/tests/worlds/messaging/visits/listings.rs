@@ -24,7 +24,9 @@ fn join(world: &mut World, node: &str) -> Guard<()> {
 /// The scenario begins with one member on `n2`, who has set the info to 7.
 fn run(scenario: impl FnOnce(&mut World, Guard<()>) + Send) {
     let simulation = Simulation::of(NODES).tick(Duration::from_millis(50));
-    simulation.configure(|it| it.grace = secs(60)).run(|world| {
+    let simulation =
+        simulation.configure(|it| (it.grace, it.limits.max_memory_bytes) = (secs(60), 1 << 20));
+    simulation.run(|world| {
         world.start_all();
         let member = join(world, "n2");
         let setting = spawn(world, "n2", async |node| party(&node).set_info(&7).await);
@@ -89,6 +91,22 @@ fn a_server_that_returns_restores_the_info_that_a_login_has_removed() {
         world.run_for(secs(200));
         let _guest = join(world, "n0");
         assert_eq!(info(world), None);
+        world.heal();
+        world.run_for(secs(20));
+        assert_eq!(info(world), Some(7));
+    });
+}
+
+#[test]
+fn a_server_at_its_memory_limit_restores_the_info_too() {
+    run(|world, _member| {
+        world.partition(&["n2"], &["n0", "n1"]);
+        world.run_for(secs(200));
+        let _guest = join(world, "n0");
+        world.on("n0", async |presence| {
+            let mut keys = (0..).map(|it| format!("filler:{it}"));
+            while (presence.set(keys.next().unwrap(), vec![0; 100_000]).await).is_ok() {}
+        });
         world.heal();
         world.run_for(secs(20));
         assert_eq!(info(world), Some(7));
