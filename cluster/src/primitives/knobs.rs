@@ -44,11 +44,13 @@ pub enum Knob {
     TombstoneBytes,
     UncountedItems,
     UncachedEntries,
-    // Add new knobs at the end, and update `KNOBS`: a knob's number selects its random values.
     WatchedEntries,
+    BusyChangesPercent,
+    // Add new knobs at the end, and update `KNOBS`: a knob's number selects its random values.
+    OpsPerMark,
 }
 
-const KNOBS: usize = Knob::WatchedEntries as usize + 1;
+const KNOBS: usize = Knob::OpsPerMark as usize + 1;
 
 thread_local! {
     static CAPS: [Cell<usize>; KNOBS] = const { [const { Cell::new(usize::MAX) }; KNOBS] };

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::primitives::codec::CodecError;
@@ -103,7 +104,10 @@ impl Protocol<'_> {
         work() now -> bool;
         take_deferred_drop() -> Option<impl Send + use<>>;
         // Output
+        update_backpressure() now -> bool;
         peers_with_output() -> Vec<Origin>;
+        begin_hold() now -> Option<Duration>;
+        end_hold();
         poll_direct_write(to: Origin) -> Vec<Bytes>;
         poll_stream(to: Origin) -> Option<Bytes>;
         poll_part(to: Origin) -> Option<Bytes>;

@@ -191,9 +191,21 @@ impl PresenceActor {
     /// Sends pending frames on every link that has capacity.
     fn flush(&mut self, context: &mut Context<Self>) {
         self.shared().yield_to_loops();
-        let (mut pending_peers, has_read_quorum) = self
-            .driver
-            .drive(|core| (core.peers_with_output(), core.has_read_quorum()));
+        let (writers_wait, mut pending_peers, hold, has_read_quorum) = self.driver.drive(|core| {
+            (
+                core.update_backpressure(),
+                core.peers_with_output(),
+                core.begin_hold(),
+                core.has_read_quorum(),
+            )
+        });
+        self.shared().write_gate.set_shut(writers_wait);
+        if let Some(hold) = hold {
+            context.run_later(hold, |actor, context| {
+                actor.driver.drive_topics(|core| core.end_hold());
+                actor.flush(context);
+            });
+        }
         if has_read_quorum && !std::mem::replace(&mut self.has_quorum_timer, true) {
             context.run_later(READ_QUORUM_LIFETIME, |actor, _| {
                 actor.has_quorum_timer = false;

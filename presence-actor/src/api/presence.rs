@@ -61,7 +61,7 @@ use crate::types::values::Values;
 /// | command | on a node |
 /// |---|---|
 /// | reads | nothing to undo |
-/// | writes, [`publish`](Self::publish) | applied at the first poll and not rolled back: the future only waits for [acknowledgements](Self::acknowledged) |
+/// | writes, [`publish`](Self::publish) | applied at the first poll and not rolled back: the future only waits for [acknowledgements](Self::acknowledged), or for an [overloaded](Ack::Local) cluster |
 /// | [`subscribe`](Self::subscribe), [`psubscribe`](Self::psubscribe) | the subscription ends |
 /// | [`rpop`](Self::rpop), [`lpop`](Self::lpop), [`brpop`](Self::brpop), [`blpop`](Self::blpop) | a popped element is returned to its list |
 /// | other [atomic commands](#atomic-commands) | may or may not be executed, as after [`Error::OutcomeUnknown`] |

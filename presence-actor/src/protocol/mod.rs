@@ -229,7 +229,9 @@ impl State {
     #[inline]
     fn mark_peers_after_write(&mut self) {
         if std::mem::take(&mut self.replica.has_logged) {
-            self.peers.handle_local_write();
+            let is_urgent = std::mem::take(&mut self.replica.has_logged_urgent);
+            self.peers
+                .handle_local_write(self.replica.last_seq(), is_urgent);
         }
     }
 

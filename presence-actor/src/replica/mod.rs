@@ -96,6 +96,8 @@ pub struct Replica {
     pub(crate) changes_missed: u64,
     /// Output for replication: whether this node's log has grown.
     pub(crate) has_logged: bool,
+    /// Whether any of those operations is *urgent*: anything but a change of tracked sessions.
+    pub(crate) has_logged_urgent: bool,
     /// Output for atomic commands. A command writes at most one such operation.
     pub(crate) atomic_write: Option<AtomicWrite>,
     transaction: TransactionStage,
@@ -153,6 +155,7 @@ impl Replica {
             log_allowance_bytes: 0,
             changes_missed: 0,
             has_logged: false,
+            has_logged_urgent: false,
             atomic_write: None,
             transaction: TransactionStage::None,
             round_ops: None,

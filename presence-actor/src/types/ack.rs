@@ -9,7 +9,8 @@ use crate::types::error::Error;
 /// it and continues to replicate it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Ack {
-    /// Only this node. The call never waits.
+    /// Only this node. The call waits only while most peers fall behind this node's writes, for at most
+    /// 450 ms.
     #[default]
     Local,
     /// This many other nodes.

@@ -257,11 +257,11 @@ static FAST_PATHS: [(&str, FastPath); 13] = [
             .map(text_value)
     }),
     ("set", |handle, args| {
-        args.with_bytes(|[key, value]| expect_ready(handle.cluster()?.set(key, value)))
+        args.with_bytes(|[key, value]| expect_ready(handle.never_waiting()?.set(key, value)))
             .map(|()| ReturnValue::Undefined)
     }),
     ("incrby", |handle, args| {
-        args.with_bytes(|[key]| expect_ready(handle.cluster()?.incrby(key, args.integer(2)?)))
+        args.with_bytes(|[key]| expect_ready(handle.never_waiting()?.incrby(key, args.integer(2)?)))
             .map(integer_value)
     }),
     ("hget", |handle, args| {
@@ -270,7 +270,7 @@ static FAST_PATHS: [(&str, FastPath); 13] = [
     }),
     ("hset", |handle, args| {
         args.with_bytes(|[key, field, value]| {
-            expect_ready(handle.cluster()?.hset(key, field, value))
+            expect_ready(handle.never_waiting()?.hset(key, field, value))
         })
         .map(ReturnValue::Bool)
     }),
@@ -284,7 +284,7 @@ static FAST_PATHS: [(&str, FastPath); 13] = [
         .map(|added| ReturnValue::Bool(added > 0))
     }),
     ("sadd", |handle, args| {
-        args.with_bytes(|[key, member]| expect_ready(handle.cluster()?.sadd(key, member)))
+        args.with_bytes(|[key, member]| expect_ready(handle.never_waiting()?.sadd(key, member)))
             .map(count_value)
     }),
     ("sismember", |handle, args| {

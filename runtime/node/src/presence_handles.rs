@@ -50,6 +50,11 @@ impl Handle {
         self.presence.cluster().ok_or_else(unsupported_error)
     }
 
+    /// For a write whose result is returned synchronously, also while the peers fall behind.
+    pub(crate) fn never_waiting(&self) -> Result<ClusterPresence, CodedError> {
+        Ok(self.cluster()?.before_ready())
+    }
+
     /// Makes a call on Redis follow the node's earlier ones. In a cluster, JavaScript keeps that order.
     pub(crate) fn in_order<T, F: Future<Output = Result<T, Error>>>(
         &self,

@@ -26,7 +26,7 @@ pub(crate) const WIDE_STORM: &str = "wide-storm";
 const REJECT_STREAM: u64 = 0x7265_6a65_6374;
 
 /// Each knob, with its least and greatest value. Every guarantee must hold throughout these ranges.
-const RANGES: [(Knob, u64, u64); 31] = [
+const RANGES: [(Knob, u64, u64); 33] = [
     // Longer than the generated partitions, because the guarantees exclude partitions that outlast
     // it.
     (Knob::TombstoneRetentionSeconds, 240, 480),
@@ -60,6 +60,8 @@ const RANGES: [(Knob, u64, u64); 31] = [
     (Knob::UncountedItems, 1, 8),
     (Knob::UncachedEntries, 1, 4),
     (Knob::WatchedEntries, 1, 8),
+    (Knob::BusyChangesPercent, 1, 4),
+    (Knob::OpsPerMark, 1, 16),
 ];
 
 /// The share of knobs that a seed sets, in percent. Some seeds keep all production limits.
@@ -153,7 +155,7 @@ mod tests {
         assert!((0..50).all(|seed| for_plan(&plan("deleted-counters", seed)).is_empty()));
         let set = (0..50).flat_map(|seed| for_plan(&plan("deleted-counters+knobs", seed)));
         let set: BTreeSet<Knob> = set.map(|(knob, _)| knob).collect();
-        assert_eq!(set.len(), Knob::WatchedEntries as usize + 1);
+        assert_eq!(set.len(), Knob::OpsPerMark as usize + 1);
     }
 
     #[test]

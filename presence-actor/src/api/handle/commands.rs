@@ -27,6 +27,8 @@ macro_rules! confirmed {
         let PendingWrite { value, wanted, seq } = $written?;
         if wanted > 0 {
             Box::pin($presence.handle().wait_for_acks(wanted, seq)).await?;
+        } else if $presence.handle().must_wait_for_peers() {
+            $presence.handle().shared().write_gate.pass().await;
         }
         Ok::<_, crate::Error>(value)
     }};

@@ -20,8 +20,8 @@ use crate::types::error::{Error, Result};
 #[doc(hidden)] // for the features that are built on a handle
 #[allow(clippy::missing_errors_doc)] // `TryAgain::NotReady`
 impl ClusterPresence {
-    /// Returns a handle with the same owner whose calls do not wait until the node is ready. It is for
-    /// headcount's own calls, which expect an incomplete replica.
+    /// Returns a handle with the same owner whose calls wait neither until the node is ready, nor for peers
+    /// that fall behind. It is for headcount's own calls, which expect an incomplete replica.
     #[must_use]
     pub fn before_ready(&self) -> Self {
         Self {

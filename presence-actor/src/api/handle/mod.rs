@@ -4,7 +4,7 @@
 //! `shared` has the state lock, `loop_priority` its priority for game loops, `bursts` the choice of
 //! the thread that sends, `commands` the public methods, `atomic` the waits for atomic commands, and
 //! `peer_wait` those for subscriptions. Calls before readiness wait in the `ready_gate`, and
-//! `early_calls` has their callers' side.
+//! `early_calls` has their callers' side. Writers that outrun the peers wait in the `write_gate`.
 
 mod ack_waiters;
 mod atomic;
@@ -15,6 +15,7 @@ mod loop_priority;
 mod peer_wait;
 mod ready_gate;
 mod shared;
+mod write_gate;
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -74,7 +75,7 @@ pub struct ClusterPresence {
     ack_policy: AckPolicy,
     /// Whether increments are atomic commands, executed on the leader.
     is_atomic: bool,
-    /// False for headcount's own calls.
+    /// False for headcount's own calls, which also pass the write gate.
     waits_for_ready: bool,
 }
 
@@ -211,8 +212,15 @@ impl ClusterPresence {
         if wanted > 0 {
             // Boxed, so that the future of a write that waits for no peer is small.
             Box::pin(self.wait_for_acks(wanted, seq)).await?;
+        } else if self.must_wait_for_peers() {
+            self.shared().write_gate.pass().await;
         }
         Ok(value)
+    }
+
+    #[inline]
+    fn must_wait_for_peers(&self) -> bool {
+        self.waits_for_ready && self.shared().write_gate.is_shut()
     }
 
     /// Waits until `wanted` peers have applied this node's operations up to `seq`.

@@ -25,6 +25,7 @@ use super::ack_waiters::AckWaiters;
 use super::bursts::Bursts;
 use super::loop_priority::LoopPriority;
 use super::ready_gate::ReadyGate;
+use super::write_gate::WriteGate;
 use crate::api::batch::Writer;
 use crate::api::track::linger::Lingering;
 use crate::collections::blob::Blob;
@@ -68,6 +69,7 @@ pub struct Shared {
     pub(crate) presence_feeds: Mutex<BTreeMap<PresenceSelector, Weak<dyn Any + Send + Sync>>>,
     pub(crate) lingering: Lingering,
     pub(super) gate: ReadyGate,
+    pub(crate) write_gate: WriteGate,
     pub(crate) after_messages: OnceLock<MessageHook>,
     /// How long atomic commands waited, unless this node could execute them at once.
     pub atomic_waits: Histogram,
@@ -115,6 +117,7 @@ impl Shared {
             presence_feeds: Mutex::default(),
             lingering: Lingering::default(),
             gate: ReadyGate::default(),
+            write_gate: WriteGate::default(),
             after_messages: OnceLock::new(),
             atomic_waits: Histogram::default(),
         })

@@ -85,7 +85,9 @@ impl ClusterPresence {
         let hash_key = topic_key(topic);
         let written = self
             .begin_write(|replica, _, now| replica.track_login(login, &hash_key, key, meta, now))?;
-        Tracked::confirm(self, hash_key, written).await
+        let tracked = Tracked::confirm(self, hash_key, written).await?;
+        self.shared().write_gate.pass().await;
+        Ok(tracked)
     }
 }
 
@@ -200,7 +202,9 @@ impl Tracked {
         match &self.entry {
             Entry::Replica(entry) => {
                 let written = entry.write_meta(self.reference, &meta);
-                entry.presence.confirm(written).await.map(drop)
+                entry.presence.confirm(written).await?;
+                entry.presence.shared().write_gate.pass().await;
+                Ok(())
             }
             Entry::Backend(entry) => {
                 let meta = Bytes::copy_from_slice(&meta.arg_bytes());

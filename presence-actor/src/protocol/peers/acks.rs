@@ -57,13 +57,17 @@ impl Peers {
 
     /// Sends the latest request to the peers that have not answered it. It does not outlast a link.
     pub(crate) fn repeat_ack_request(&mut self, replica: &Replica) {
-        let Some((_, seq)) = self.requested_acks.filter(|it| it.0 == replica.origin()) else {
-            return;
-        };
+        if let Some((_, seq)) = self.requested_acks.filter(|it| it.0 == replica.origin()) {
+            self.request_acks_of(seq);
+        }
+    }
+
+    /// Asks the linked peers that have not acknowledged an operation.
+    pub(super) fn request_acks_of(&mut self, seq: u64) {
         let mut is_requested = false;
         for peer in self.values_mut() {
             if peer.applied < seq && peer.is_linked() {
-                peer.link.acks.to_request = Some(seq);
+                peer.link.acks.to_request = peer.link.acks.to_request.max(Some(seq));
                 is_requested = true;
             }
         }

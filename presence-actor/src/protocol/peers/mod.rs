@@ -4,6 +4,7 @@
 //! - `acks`: acknowledgements of operations; `fragments`: frames that exceed what a link accepts
 //! - `receipts`: acknowledgements of messages; `response_times`: how long a peer takes to respond
 //! - `progress`: which operations the peers have; `overdue`: which peers a call waits for
+//! - `pacing`: which output a busy node holds back; `backpressure`: when its writers wait
 //! - `expected_nodes`: which nodes should be present, and the rules that count them
 //!
 //! The shell asks for peers with pending output after every frame, and in a large cluster few have
@@ -12,10 +13,12 @@
 //! and a local write marks all peers.
 
 mod acks;
+mod backpressure;
 pub(crate) mod expected_nodes;
 mod fragments;
 pub(super) mod outbox;
 mod overdue;
+mod pacing;
 mod peer;
 mod progress;
 mod receipts;
@@ -28,10 +31,12 @@ use bytes::Bytes;
 use headcount_cluster::{Member, NodeId, Origin, WallMs};
 use smallvec::SmallVec;
 
+use self::backpressure::Backpressure;
 pub(crate) use self::fragments::Fragments;
 pub use self::overdue::PATIENCE;
 use self::overdue::RequestLog;
 pub(crate) use self::overdue::{Audience, Awaited};
+use self::pacing::Pacing;
 pub(crate) use self::peer::{
     CompareRequest, FIRST_LINK_ROUNDS, Handshake, OutgoingSnapshot, Peer, Repair, SendTurn,
     ServedSnapshot,
@@ -73,6 +78,8 @@ pub(crate) struct Peers {
     /// The last local operation for which acknowledgements were requested.
     requested_acks: Option<(Origin, u64)>,
     requests: RequestLog,
+    pacing: Pacing,
+    backpressure: Backpressure,
     dirty: DirtyPeers,
     /// Whether there may be frames to send, besides those for `recipients`.
     has_output: bool,
@@ -249,11 +256,11 @@ impl Peers {
         }
     }
 
-    /// Records a local write, which all peers lack.
+    /// Records local writes up to `head`, which all peers lack.
     #[inline]
-    pub(crate) fn handle_local_write(&mut self) {
+    pub(crate) fn handle_local_write(&mut self, head: u64, is_urgent: bool) {
         self.dirty = DirtyPeers::All;
-        self.has_output = true;
+        self.has_output |= !self.pacing.record_write(head, is_urgent);
     }
 
     /// Makes the shell poll for output that is in no outbox, such as an event.
@@ -302,10 +309,11 @@ impl Peers {
     }
 
     /// The peers with pending output, in a deterministic order, given that `head` is the last local
-    /// operation. The others are not checked again until they are marked.
+    /// operation. Held output does not count. Peers without any are not checked again until they are
+    /// marked.
     pub(crate) fn with_output(&mut self, head: u64) -> Vec<Origin> {
         let has_output = |peer: &Peer| peer.has_output(head);
-        let pending: Vec<Origin> = match &self.dirty {
+        let mut pending: Vec<Origin> = match &self.dirty {
             DirtyPeers::All => self
                 .by_origin
                 .iter()
@@ -319,6 +327,7 @@ impl Peers {
                 .collect(),
         };
         self.dirty = DirtyPeers::Some(pending.iter().copied().collect());
+        pending.retain(|it| !self.pacing.holds(&self.by_origin[it], head));
         pending
     }
 }

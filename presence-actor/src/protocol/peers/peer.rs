@@ -281,11 +281,16 @@ impl Peer {
         self.is_linked()
             && (!self.outbox.is_empty()
                 || self.link.cursor.is_some_and(|cursor| cursor <= head)
-                || self.link.acks.is_due()
-                || self.link.is_position_due
-                || self.has_unsent_fragments()
-                || !self.link.repairs.is_empty()
-                || self.link.outgoing_snapshot.is_some())
+                || self.has_control_output())
+    }
+
+    /// Whether it has pending output besides its outbox and the local operations.
+    pub(super) fn has_control_output(&self) -> bool {
+        self.link.acks.is_due()
+            || self.link.is_position_due
+            || self.has_unsent_fragments()
+            || !self.link.repairs.is_empty()
+            || self.link.outgoing_snapshot.is_some()
     }
 
     /// Whether the peer is known to have an operation. It always has its own.

@@ -1,8 +1,10 @@
 //! Frame scheduling: chooses what to send to a peer when its link has room.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use headcount_cluster::primitives::knobs::Knob;
-use headcount_cluster::{Class, Origin};
+use headcount_cluster::{Class, Origin, WallMs};
 
 use crate::format::wire::{self, Frame};
 use crate::protocol::State;
@@ -14,6 +16,21 @@ use crate::protocol::peers::{Fragments, SendTurn};
 const DIRECT_WRITE_BYTES: usize = 4096;
 
 impl State {
+    /// Call it after [`peers_with_output`](Self::peers_with_output). If the node is busy, it holds back
+    /// further changes of rosters and subscriptions, and returns when to call [`end_hold`](Self::end_hold).
+    pub(crate) fn begin_hold(&mut self, now: WallMs) -> Option<Duration> {
+        self.peers.begin_hold(now)
+    }
+
+    pub(crate) fn end_hold(&mut self) {
+        self.peers.end_hold();
+    }
+
+    /// Returns whether writers must wait for the peers to catch up.
+    pub(crate) fn update_backpressure(&mut self, now: WallMs) -> bool {
+        self.peers.update_backpressure(&self.replica, now)
+    }
+
     /// The next few frames of the ordered stream to a peer; none while large messages wait.
     pub(crate) fn poll_direct_write(&mut self, to: Origin) -> Vec<Bytes> {
         let (mut frames, mut bytes) = (

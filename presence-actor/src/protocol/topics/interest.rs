@@ -72,7 +72,7 @@ impl PubSub {
     ) {
         match self.topics.subscribers(kind, name) {
             // Nobody waits for the end of a subscription, so it has no version to acknowledge.
-            0 => peers.queue_for_each(Peer::is_linked, |outbox| {
+            0 => peers.queue_interest(|outbox| {
                 outbox.enqueue_interest(kind, name, 0, 0);
             }),
             count => self.broadcast_interest(peers, kind, name, count),
@@ -88,7 +88,7 @@ impl PubSub {
         count: u32,
     ) {
         let version = self.topics.next_interest_version();
-        peers.queue_for_each(Peer::is_linked, |outbox| {
+        peers.queue_interest(|outbox| {
             outbox.enqueue_interest(kind, name, count, version);
         });
     }

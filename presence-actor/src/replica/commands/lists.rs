@@ -144,7 +144,7 @@ impl Replica {
                 result: None,
                 action,
             };
-            let seq = self.append_op(|bytes| codec::append(&op, bytes));
+            let seq = self.append_op(op.action.key(), |bytes| codec::append(&op, bytes));
             if !self.has_dependencies_applied(&op) {
                 self.defer_erasure(self.me, seq, &op);
             }

@@ -49,7 +49,9 @@ impl Replica {
     pub(crate) fn write_fence(&mut self, dots: WireVector) {
         if !dots.is_empty() {
             let last_change_seq = self.last_change_seq;
-            self.append_op(|bytes| codec::append(&encoding::op::fence(dots), bytes));
+            self.append_op(None, |bytes| {
+                codec::append(&encoding::op::fence(dots), bytes);
+            });
             self.last_change_seq = last_change_seq;
         }
     }

@@ -180,7 +180,7 @@ impl Replica {
         self.hot_keys.record(key);
         self.notify_expired(now);
         let stamp = self.clock.tick(now);
-        self.append_op(|bytes| {
+        self.append_op(Some(key), |bytes| {
             codec::append(
                 &Op {
                     stamp,

@@ -163,6 +163,6 @@ impl Replica {
     }
 
     fn append_marker(&mut self, marker: TransactionMarker) {
-        self.append_op(|bytes| bytes.extend_from_slice(marker.encoded()));
+        self.append_op(None, |bytes| bytes.extend_from_slice(marker.encoded()));
     }
 }

@@ -16,6 +16,7 @@ use crate::replica::Replica;
 use crate::replica::origin::Origins;
 use crate::replica::store::keyspace::ApplyMode;
 use crate::types::limits::MAX_OP_BATCH_BYTES;
+use crate::types::reserved_keys::PRESENCE_PREFIX;
 
 /// The call for which the leader executes a command.
 #[derive(Debug, Clone, Copy)]
@@ -114,7 +115,7 @@ impl Replica {
     /// Numbers, logs and applies a local operation that has its timestamp.
     #[inline]
     fn commit_op(&mut self, op: &Op<'_>, now: WallMs) {
-        let seq = self.append_op(|bytes| codec::append(op, bytes));
+        let seq = self.append_op(op.action.key(), |bytes| codec::append(op, bytes));
         if self.is_staging() {
             self.staged_bytes += op.action.approximate_bytes();
         }
@@ -230,9 +231,13 @@ impl Replica {
         self.logged_bytes
     }
 
-    /// Assigns the next sequence number to a local operation, and appends the output of `encode` to
-    /// the log and the journal.
-    pub(in crate::replica) fn append_op(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> u64 {
+    /// Assigns the next sequence number to a local operation on `key`, and appends the output of `encode`
+    /// to the log and the journal.
+    pub(in crate::replica) fn append_op(
+        &mut self,
+        key: Option<&[u8]>,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) -> u64 {
         let seq = self.last_seq() + 1;
         let me = self.origins.advance(self.me, seq);
         self.local_ops += 1;
@@ -258,6 +263,7 @@ impl Replica {
             me.log.append(seq, self.uptime.round(), encode);
         }
         self.has_logged |= has_peers;
+        self.has_logged_urgent |= !key.is_some_and(|it| it.starts_with(PRESENCE_PREFIX));
         if !has_peers && me.log.bytes() > 0 {
             me.log.clear();
         }

@@ -1,6 +1,7 @@
-//! History, presence, rooms and requests.
+//! History, presence, rooms and requests, also under load.
 
 mod history;
+mod load;
 mod presence;
 mod requests;
 mod room_isolation;

@@ -53,6 +53,9 @@ pub(crate) struct PeerOutbox {
     names: usize,
     /// The number of interest versions without names in `items`. No two are adjacent.
     versions: usize,
+    /// The last interest version that was queued for a name, and the last that was sent.
+    queued_version: u64,
+    sent_version: u64,
     dropped: u64,
     /// `None` until the first link between the two incarnations.
     unacked: Option<Unacked>,
@@ -81,6 +84,8 @@ impl Default for PeerOutbox {
             messages: 0,
             names: 0,
             versions: 0,
+            queued_version: 0,
+            sent_version: 0,
             dropped: 0,
             unacked: None,
             backlog: None,
@@ -273,6 +278,7 @@ impl PeerOutbox {
         version: u64,
     ) {
         self.names += 1;
+        self.queued_version = self.queued_version.max(version);
         self.items.push_back(OutboxItem::Interest {
             kind,
             name: name.into(),
@@ -308,6 +314,14 @@ impl PeerOutbox {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.items.is_empty() && self.chunks.is_empty()
+    }
+
+    /// Whether it has only ends of subscriptions, or other changes that follow an unacknowledged one.
+    pub(crate) fn can_wait(&self, acked_version: Option<u64>) -> bool {
+        let is_in_flight = acked_version.is_some_and(|it| it < self.sent_version);
+        self.items.len() == self.names
+            && self.chunks.is_empty()
+            && (self.queued_version <= self.sent_version || is_in_flight)
     }
 
     /// The number of queued items, excluding the chunk queue.
@@ -354,6 +368,7 @@ impl PeerOutbox {
         let unsent = std::mem::take(&mut self.chunks).into_items().chain(queued);
         (self.small_bytes, self.large_bytes, self.messages) = (0, 0, 0);
         (self.names, self.versions) = (0, 0);
+        (self.queued_version, self.sent_version) = (0, 0);
         if self.ending == Ending::Notified {
             self.ending = Ending::Draining;
         }
@@ -580,6 +595,7 @@ impl PeerOutbox {
             }
             self.items.pop_front();
         }
+        self.sent_version = self.sent_version.max(version);
         let mut frame = wire::encode(&Frame::Interest {
             version,
             reset,

@@ -1,0 +1,128 @@
+//! Backpressure: writers wait while most peers fall behind.
+//!
+//! A write returns before any peer has it, and each node applies the writes of all others. Without this,
+//! nodes that write in loops would build a backlog behind which every change of a roster waits.
+//!
+//! A node *marks* its log from time to time, and asks for acknowledgements. If most peers take long for a
+//! mark, its writers wait until all peers but one have caught up. Invariant: no single peer, and no peer that
+//! sends nothing, makes a writer wait. Such a peer falls behind by up to `oplog_bytes`.
+
+use std::time::Duration;
+
+use headcount_cluster::WallMs;
+use headcount_cluster::primitives::knobs::Knob;
+
+use super::{PATIENCE, Peer, Peers};
+use crate::protocol::Replica;
+
+/// A mark follows the previous one after this many operations, or after [`BYTES_PER_MARK`].
+const OPS_PER_MARK: usize = 256;
+
+const BYTES_PER_MARK: usize = 1 << 20;
+
+/// The shortest time between two marks.
+const MARK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long most peers may take for a mark, beyond their shortest round trip.
+const MAX_DELAY: Duration = Duration::from_millis(50);
+
+/// A peer that has sent nothing for this long, beyond its shortest round trip, is paused or cut off.
+const MAX_SILENCE: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Default)]
+pub(super) struct Backpressure {
+    mark: Mark,
+    stage: Stage,
+    /// Silence is measured up to this, because an overloaded node has yet to read the later frames.
+    updated_at: WallMs,
+}
+
+#[derive(Debug, Default)]
+struct Mark {
+    seq: u64,
+    logged_bytes: usize,
+    at: WallMs,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Idle,
+    /// Most peers have yet to acknowledge the mark.
+    Measuring,
+    /// Writers wait until the mark is acknowledged, but for a minority of the peers at most [`PATIENCE`].
+    Draining,
+}
+
+impl Peers {
+    /// Returns whether writers must wait.
+    pub(crate) fn update_backpressure(&mut self, replica: &Replica, now: WallMs) -> bool {
+        let next = self.next_stage(replica, now);
+        self.backpressure.updated_at = now;
+        if std::mem::replace(&mut self.backpressure.stage, next) != next && next != Stage::Idle {
+            let seq = replica.last_seq();
+            self.backpressure.mark = Mark {
+                seq,
+                logged_bytes: replica.logged_bytes(),
+                at: now,
+            };
+            self.request_acks_of(seq);
+        }
+        next == Stage::Draining
+    }
+
+    fn next_stage(&self, replica: &Replica, now: WallMs) -> Stage {
+        let Backpressure {
+            mark,
+            stage,
+            updated_at,
+        } = &self.backpressure;
+        let since = |then: WallMs| Duration::from_millis(now.0.abs_diff(then.0));
+        // A peer without a cursor gets no pushes, so it does not gain from a wait.
+        let ready = || {
+            self.counted()
+                .filter(|it| it.ready && it.link.cursor.is_some())
+        };
+        let behind = || {
+            let responds = |it: &Peer| {
+                let silence = Duration::from_millis(updated_at.since_ms(it.link.last_frame_at));
+                silence < MAX_SILENCE + it.response_times.distance()
+            };
+            ready().filter(move |it| it.applied < mark.seq && responds(it))
+        };
+        let are_most = |count: usize| count > 1 && 2 * count > ready().count();
+        match stage {
+            Stage::Idle => {
+                // A new incarnation numbers its writes from the start.
+                let ops = replica.last_seq().abs_diff(mark.seq) as usize;
+                let is_due = ops >= Knob::OpsPerMark.cap(OPS_PER_MARK)
+                    || replica.logged_bytes().wrapping_sub(mark.logged_bytes) >= BYTES_PER_MARK;
+                if is_due && since(mark.at) >= MARK_INTERVAL && ready().count() > 1 {
+                    Stage::Measuring
+                } else {
+                    Stage::Idle
+                }
+            }
+            _ if mark.seq > replica.last_seq() => Stage::Idle,
+            Stage::Measuring => {
+                let is_late =
+                    |it: &&Peer| since(mark.at) >= MAX_DELAY + it.response_times.distance();
+                if are_most(behind().filter(is_late).count()) {
+                    Stage::Draining
+                } else if are_most(behind().count()) {
+                    Stage::Measuring
+                } else {
+                    Stage::Idle
+                }
+            }
+            Stage::Draining => {
+                let count = behind().count();
+                if are_most(count) || count > 1 && since(mark.at) < PATIENCE {
+                    Stage::Draining
+                } else {
+                    Stage::Idle
+                }
+            }
+        }
+    }
+}
