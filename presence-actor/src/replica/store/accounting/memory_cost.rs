@@ -7,6 +7,7 @@
 //! usual spare capacity of tables and trees.
 
 use super::ledger::Slot;
+use super::owner_index::MAX_FEW_NAMES;
 use crate::collections::blob::Blob;
 use crate::crdts::deadline::ValueExpiry;
 use crate::crdts::register::Content;
@@ -40,7 +41,7 @@ const STRING_BYTES: usize = 10;
 const OWNER_BYTES: usize = 35;
 /// A key in the owner index, with room for one slot.
 const OWNED_KEY_BYTES: usize = 115;
-/// The tree of an owner's slots in a key if there are several, and each slot in it.
+/// The tree of an owner's slots in a key if there are more than a few, and each slot in it.
 const OWNED_TREE_BYTES: usize = 160;
 const OWNED_SLOT_BYTES: usize = 38;
 
@@ -82,6 +83,7 @@ pub(super) fn of_owned_slots(key: &[u8], slots: usize) -> usize {
     match slots {
         0 => 0,
         1 => first,
+        2..=MAX_FEW_NAMES => first + slots * OWNED_SLOT_BYTES,
         _ => first + OWNED_TREE_BYTES + slots * OWNED_SLOT_BYTES,
     }
 }

@@ -9,7 +9,8 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, btree_map};
-use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Bound::{self, Excluded, Unbounded};
+use std::ops::RangeBounds as _;
 
 use super::memory_cost;
 use crate::collections::blob::Blob;
@@ -17,6 +18,9 @@ use crate::collections::work;
 use crate::format::dot::{OriginIx, Owner};
 use crate::format::element::ElementKey;
 use crate::replica::presences::keys::KEY_PREFIX;
+
+/// Lower in tests, so that they reach all representations.
+pub(super) const MAX_FEW_NAMES: usize = if cfg!(test) { 3 } else { 4 };
 
 /// The location of an ephemeral entry within its key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,7 +78,10 @@ enum Name {
 #[derive(Debug, PartialEq, Eq)]
 enum Names {
     One(Name, u32),
-    /// At least two.
+    /// From two to [`MAX_FEW_NAMES`], in order. A room's players on one node are such a group, and a
+    /// tree would allocate room for eleven.
+    Few(Box<[(Name, u32)]>),
+    /// More than that.
     #[allow(clippy::box_collection)] // so that a group of one slot is smaller
     Many(Box<BTreeMap<Name, u32>>),
 }
@@ -274,29 +281,46 @@ impl Group {
 }
 
 impl Names {
+    /// The names must be in order, and there must be one.
+    fn of(mut names: Vec<(Name, u32)>) -> Self {
+        match names.len() {
+            1 => {
+                let (name, entries) = names.remove(0);
+                Self::One(name, entries)
+            }
+            ..=MAX_FEW_NAMES => Self::Few(names.into()),
+            _ => Self::Many(Box::new(names.into_iter().collect())),
+        }
+    }
+
     fn len(&self) -> usize {
         match self {
             Self::One(_, entries) => usize::from(*entries > 0),
+            Self::Few(names) => names.len(),
             Self::Many(names) => names.len(),
         }
     }
 
     fn iter(&self) -> impl Iterator<Item = (&Name, &u32)> {
-        let (one, many) = match self {
-            Self::One(name, entries) => (Some((name, entries)), None),
-            Self::Many(names) => (None, Some(names.iter())),
+        self.starting_at(Unbounded)
+    }
+
+    fn starting_at(&self, start: Bound<Name>) -> impl Iterator<Item = (&Name, &u32)> + use<'_> {
+        let range = (start, Unbounded);
+        let (one, few, many) = match self {
+            Self::One(name, entries) => (Some((name, entries)), &[][..], None),
+            Self::Few(names) => (None, &names[..], None),
+            Self::Many(names) => (None, &[][..], Some(names.range(range.clone()))),
         };
-        one.into_iter().chain(many.into_iter().flatten())
+        let few = few.iter().map(|(name, entries)| (name, entries));
+        (one.into_iter().chain(few))
+            .filter(move |(name, _)| range.contains(*name))
+            .chain(many.into_iter().flatten())
     }
 
     fn fields_after(&self, last: Option<&Blob>) -> impl Iterator<Item = &Blob> + use<'_> {
         let last = last.cloned().map_or(Name::String, Name::MemberOrField);
-        let (one, many) = match self {
-            Self::One(name, _) => (Some(name).filter(|name| **name > last), None),
-            Self::Many(names) => (None, Some(names.range((Excluded(last), Unbounded)))),
-        };
-        let many = many.into_iter().flatten().map(|(name, _)| name);
-        one.into_iter().chain(many).filter_map(|name| match name {
+        (self.starting_at(Excluded(last))).filter_map(|(name, _)| match name {
             Name::MemberOrField(field) => Some(field),
             Name::String | Name::Element(_) => None,
         })
@@ -306,9 +330,16 @@ impl Names {
         match self {
             Self::One(known, entries) if *known == name => *entries += 1,
             Self::One(known, entries) => {
-                let names = BTreeMap::from([(known.clone(), *entries), (name, 1)]);
-                *self = Self::Many(Box::new(names));
+                let mut names = vec![(known.clone(), *entries), (name, 1)];
+                names.sort_unstable();
+                *self = Self::of(names);
             }
+            Self::Few(names) => match names.binary_search_by(|(it, _)| it.cmp(&name)) {
+                Ok(index) => names[index].1 += 1,
+                Err(index) => {
+                    *self = Self::of([&names[..index], &[(name, 1)], &names[index..]].concat());
+                }
+            },
             Self::Many(names) => *names.entry(name).or_default() += 1,
         }
     }
@@ -317,6 +348,11 @@ impl Names {
     fn remove(&mut self, name: Name) {
         match self {
             Self::One(known, entries) => *entries -= u32::from(*known == name),
+            Self::Few(names) => match names.binary_search_by(|(it, _)| it.cmp(&name)) {
+                Ok(index) if names[index].1 > 1 => names[index].1 -= 1,
+                Ok(index) => *self = Self::of([&names[..index], &names[index + 1..]].concat()),
+                Err(_) => {}
+            },
             Self::Many(names) => {
                 if let Entry::Occupied(mut entries) = names.entry(name) {
                     *entries.get_mut() -= 1;
@@ -324,10 +360,8 @@ impl Names {
                         entries.remove();
                     }
                 }
-                if names.len() == 1
-                    && let Some((name, entries)) = names.pop_first()
-                {
-                    *self = Self::One(name, entries);
+                if names.len() == MAX_FEW_NAMES {
+                    *self = Self::of(std::mem::take(&mut **names).into_iter().collect());
                 }
             }
         }
