@@ -18,7 +18,9 @@ const MAX_SMALL: usize = if cfg!(test) { 4 } else { 64 };
 #[derive(Debug)]
 pub(crate) struct SmallMap<K, V> {
     small: Vec<(K, V)>,
-    large: BTreeMap<K, V>,
+    /// Boxed, because most maps never need it, and a node has some for each topic.
+    #[allow(clippy::box_collection)]
+    large: Option<Box<BTreeMap<K, V>>>,
 }
 
 type Split<K, V> = fn(&(K, V)) -> (&K, &V);
@@ -27,7 +29,7 @@ pub(crate) type Iter<'a, K, V> =
 
 impl<K: Ord, V> SmallMap<K, V> {
     pub(crate) fn len(&self) -> usize {
-        self.small.len() + self.large.len()
+        self.small.len() + self.large().len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -35,27 +37,29 @@ impl<K: Ord, V> SmallMap<K, V> {
     }
 
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
-        self.search(key)
-            .map_or_else(|_| self.large.get(key), |index| Some(&self.small[index].1))
+        self.search(key).map_or_else(
+            |_| self.large().get(key),
+            |index| Some(&self.small[index].1),
+        )
     }
 
     pub(crate) fn first_key_value(&self) -> Option<(&K, &V)> {
         self.small
             .first()
             .map(split)
-            .or_else(|| self.large.first_key_value())
+            .or_else(|| self.large().first_key_value())
     }
 
     pub(crate) fn last_key_value(&self) -> Option<(&K, &V)> {
         self.small
             .last()
             .map(split)
-            .or_else(|| self.large.last_key_value())
+            .or_else(|| self.large().last_key_value())
     }
 
     pub(crate) fn iter(&self) -> Iter<'_, K, V> {
         let small = self.small.iter().map(split as Split<K, V>);
-        work::counted(small.chain(&self.large))
+        work::counted(small.chain(self.large()))
     }
 
     /// The entries after `key`, or all entries for `None`.
@@ -65,7 +69,7 @@ impl<K: Ord, V> SmallMap<K, V> {
     {
         let start = self.small.partition_point(|(known, _)| Some(*known) <= key);
         let large = self
-            .large
+            .large()
             .range((key.map_or(Unbounded, Excluded), Unbounded));
         work::counted(self.small[start..].iter().map(split).chain(large))
     }
@@ -74,7 +78,7 @@ impl<K: Ord, V> SmallMap<K, V> {
     pub(crate) fn starting_at(&self, key: &K) -> impl Iterator<Item = (&K, &V)> + use<'_, K, V> {
         let start = self.small.partition_point(|(known, _)| known < key);
         let small = self.small[start..].iter().map(split);
-        work::counted(small.chain(self.large.range(key..)))
+        work::counted(small.chain(self.large().range(key..)))
     }
 
     /// The entries in a range of keys, which may be inverted.
@@ -85,16 +89,17 @@ impl<K: Ord, V> SmallMap<K, V> {
         let keys = keys.start..keys.end.max(keys.start);
         let index = |key: K| self.small.partition_point(|(known, _)| *known < key);
         let small = &self.small[index(keys.start)..index(keys.end)];
-        work::counted(small.iter().map(split).chain(self.large.range(keys)))
+        work::counted(small.iter().map(split).chain(self.large().range(keys)))
     }
 
     /// Adds an entry unless its key exists. Returns whether it did.
     pub(crate) fn insert_new(&mut self, key: K, value: V) -> bool {
         if self.small.len() == MAX_SMALL {
-            self.large = std::mem::take(&mut self.small).into_iter().collect();
+            let entries = std::mem::take(&mut self.small).into_iter();
+            self.large = Some(Box::new(entries.collect()));
         }
-        if !self.large.is_empty() {
-            let btree_map::Entry::Vacant(vacant) = self.large.entry(key) else {
+        if let Some(large) = &mut self.large {
+            let btree_map::Entry::Vacant(vacant) = large.entry(key) else {
                 return false;
             };
             vacant.insert(value);
@@ -113,7 +118,7 @@ impl<K: Ord, V> SmallMap<K, V> {
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let value = match self.search(key) {
             Ok(index) => self.small.remove(index).1,
-            Err(_) => self.large.remove(key)?,
+            Err(_) => self.large.as_mut()?.remove(key)?,
         };
         self.shrink();
         Some(value)
@@ -122,8 +127,14 @@ impl<K: Ord, V> SmallMap<K, V> {
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&K, &V) -> bool) {
         work::visit(self.len());
         self.small.retain(|(key, value)| keep(key, value));
-        self.large.retain(|key, value| keep(key, value));
+        if let Some(large) = &mut self.large {
+            large.retain(|key, value| keep(key, value));
+        }
         self.shrink();
+    }
+
+    fn large(&self) -> &BTreeMap<K, V> {
+        (self.large.as_deref()).unwrap_or(const { &BTreeMap::new() })
     }
 
     fn search(&self, key: &K) -> Result<usize, usize> {
@@ -134,8 +145,8 @@ impl<K: Ord, V> SmallMap<K, V> {
     /// Frees unused memory. The thresholds are apart from those for growing, so that a queue of
     /// steady length does not reallocate.
     fn shrink(&mut self) {
-        if (1..=MAX_SMALL / 2).contains(&self.large.len()) {
-            self.small = std::mem::take(&mut self.large).into_iter().collect();
+        if let Some(large) = self.large.take_if(|it| it.len() <= MAX_SMALL / 2) {
+            self.small = large.into_iter().collect();
         } else if self.small.capacity() > 2 * self.small.len() + 1 {
             self.small.shrink_to(self.small.len() + 1);
         }
@@ -150,7 +161,7 @@ impl<K, V> Default for SmallMap<K, V> {
     fn default() -> Self {
         Self {
             small: Vec::new(),
-            large: BTreeMap::new(),
+            large: None,
         }
     }
 }

@@ -95,7 +95,7 @@ impl ClusterPresence {
             None
         };
         let registered = self.write(|state, _, now| {
-            let wanted = state.peers.needed_for(self.ack_policy.ack)?;
+            let wanted = state.peers.needed_for(self.ack_policy().ack)?;
             Ok((
                 state.call(command, now)?,
                 wanted,
@@ -124,7 +124,7 @@ impl ClusterPresence {
         let confirmed =
             |state: &State| awaited.map_or(wanted, |dot| state.peers.count_copies_of(dot));
         match shared
-            .wait_for_peers(self.ack_policy.timeout, wanted, confirmed)
+            .wait_for_peers(self.ack_policy().timeout, wanted, confirmed)
             .await
         {
             Ok(()) => {

@@ -1,6 +1,7 @@
 //! The [`Presence`] implementation for handles: routes each command to the replica, pub/sub or the
 //! leader.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -462,7 +463,7 @@ impl<T: HasHandle> Presence for T {
 
     fn acknowledged(&self, ack: Ack, timeout: Duration) -> Self {
         let handle = self.handle();
-        let ack_policy = AckPolicy { ack, timeout };
+        let ack_policy = Some(Arc::new(AckPolicy { ack, timeout }));
         self.with_handle(ClusterPresence {
             ack_policy,
             ..handle.clone()

@@ -72,7 +72,8 @@ impl Drop for HandleScope {
 #[derive(Clone)]
 pub struct ClusterPresence {
     scope: Arc<HandleScope>,
-    ack_policy: AckPolicy,
+    /// `None` for the default. It is not stored inline, because each player's guard has a handle.
+    ack_policy: Option<Arc<AckPolicy>>,
     /// Whether increments are atomic commands, executed on the leader.
     is_atomic: bool,
     /// False for headcount's own calls, which also pass the write gate.
@@ -93,7 +94,7 @@ impl ClusterPresence {
     pub fn new(shared: &Arc<Shared>) -> Self {
         Self {
             scope: HandleScope::new(shared, |_| Owner::SHARED),
-            ack_policy: AckPolicy::default(),
+            ack_policy: None,
             is_atomic: false,
             waits_for_ready: true,
         }
@@ -160,6 +161,11 @@ pub(crate) struct PendingWrite<R> {
 
 impl ClusterPresence {
     #[inline]
+    fn ack_policy(&self) -> AckPolicy {
+        self.ack_policy.as_deref().copied().unwrap_or_default()
+    }
+
+    #[inline]
     pub(crate) fn read<R>(&self, read: impl FnOnce(&State, WallMs) -> R) -> R {
         self.scope.shared.read(read)
     }
@@ -193,7 +199,7 @@ impl ClusterPresence {
         write: impl FnOnce(&mut State, Owner, WallMs) -> Result<R>,
     ) -> Result<PendingWrite<R>> {
         self.write(|state, owner, now| {
-            let wanted = state.peers.needed_for(self.ack_policy.ack)?;
+            let wanted = state.peers.needed_for(self.ack_policy().ack)?;
             let value = write(state, owner, now)?;
             if wanted > 0 {
                 state.request_acks();
@@ -229,7 +235,7 @@ impl ClusterPresence {
         let reached = self
             .scope
             .shared
-            .wait_for_peers(self.ack_policy.timeout, wanted, confirmed)
+            .wait_for_peers(self.ack_policy().timeout, wanted, confirmed)
             .await;
         reached.map_err(|confirmed| Error::NotConfirmed { confirmed, wanted })
     }
@@ -246,7 +252,7 @@ impl ClusterPresence {
     /// Returns a handle with the same owner that waits neither for peers nor for a leader.
     pub(crate) fn without_waiting(&self) -> Self {
         Self {
-            ack_policy: AckPolicy::default(),
+            ack_policy: None,
             is_atomic: false,
             ..self.clone()
         }
