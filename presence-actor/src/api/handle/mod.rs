@@ -76,7 +76,7 @@ pub struct ClusterPresence {
     ack_policy: Option<Arc<AckPolicy>>,
     /// Whether increments are atomic commands, executed on the leader.
     is_atomic: bool,
-    /// False for headcount's own calls, which also pass the write gate.
+    /// False for headcount's own calls, which do not wait at the write gate either.
     waits_for_ready: bool,
 }
 
@@ -212,13 +212,23 @@ impl ClusterPresence {
         })
     }
 
-    /// Waits until a write is confirmed as the handle demands.
+    /// Waits until a write is confirmed as the handle demands, and while the peers fall behind.
     pub(crate) async fn confirm<R>(&self, written: Result<PendingWrite<R>>) -> Result<R> {
+        self.confirm_with_gate(written, self.waits_for_ready).await
+    }
+
+    /// The same, if the caller decides whether to wait at the write gate. A roster's handle is one of
+    /// headcount's own, but its logins and updates are the application's.
+    pub(crate) async fn confirm_with_gate<R>(
+        &self,
+        written: Result<PendingWrite<R>>,
+        waits_at_gate: bool,
+    ) -> Result<R> {
         let PendingWrite { value, wanted, seq } = written?;
         if wanted > 0 {
             // Boxed, so that the future of a write that waits for no peer is small.
             Box::pin(self.wait_for_acks(wanted, seq)).await?;
-        } else if self.must_wait_for_peers() {
+        } else if waits_at_gate {
             self.shared().write_gate.pass().await;
         }
         Ok(value)

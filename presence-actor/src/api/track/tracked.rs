@@ -202,9 +202,7 @@ impl Tracked {
         match &self.entry {
             Entry::Replica(entry) => {
                 let written = entry.write_meta(self.reference, &meta);
-                entry.presence.confirm(written).await?;
-                entry.presence.shared().write_gate.pass().await;
-                Ok(())
+                (entry.presence.confirm_with_gate(written, true).await).map(drop)
             }
             Entry::Backend(entry) => {
                 let meta = Bytes::copy_from_slice(&meta.arg_bytes());
