@@ -47,10 +47,10 @@ pub enum Knob {
     WatchedEntries,
     BusyChangesPercent,
     // Add new knobs at the end, and update `KNOBS`: a knob's number selects its random values.
-    OpsPerMark,
+    OpsPerSample,
 }
 
-const KNOBS: usize = Knob::OpsPerMark as usize + 1;
+const KNOBS: usize = Knob::OpsPerSample as usize + 1;
 
 thread_local! {
     static CAPS: [Cell<usize>; KNOBS] = const { [const { Cell::new(usize::MAX) }; KNOBS] };

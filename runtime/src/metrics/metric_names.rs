@@ -127,5 +127,7 @@ pub(crate) fn entries(NodeStats { presence, cluster }: &NodeStats) -> Vec<StatEn
             "Size of the queues of all subscriptions and sockets, which max_subscriber_memory_bytes limits.",
         replication_lag_seconds = presence.replication_lag_seconds => headcount_replication_lag_seconds
             "Time that this node takes to apply the writes that its peers have applied.",
+        write_pauses = presence.write_pauses => headcount_write_pauses_total
+            "Times that asynchronous writers had to wait, because most peers had fallen behind.",
     }
 }

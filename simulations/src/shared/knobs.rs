@@ -61,7 +61,7 @@ const RANGES: [(Knob, u64, u64); 33] = [
     (Knob::UncachedEntries, 1, 4),
     (Knob::WatchedEntries, 1, 8),
     (Knob::BusyChangesPercent, 1, 4),
-    (Knob::OpsPerMark, 1, 16),
+    (Knob::OpsPerSample, 1, 16),
 ];
 
 /// The share of knobs that a seed sets, in percent. Some seeds keep all production limits.
@@ -155,7 +155,7 @@ mod tests {
         assert!((0..50).all(|seed| for_plan(&plan("deleted-counters", seed)).is_empty()));
         let set = (0..50).flat_map(|seed| for_plan(&plan("deleted-counters+knobs", seed)));
         let set: BTreeSet<Knob> = set.map(|(knob, _)| knob).collect();
-        assert_eq!(set.len(), Knob::OpsPerMark as usize + 1);
+        assert_eq!(set.len(), Knob::OpsPerSample as usize + 1);
     }
 
     #[test]

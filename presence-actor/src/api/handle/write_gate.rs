@@ -27,7 +27,7 @@ impl WriteGate {
         self.is_shut.load(Ordering::SeqCst)
     }
 
-    /// Waits while the gate is shut. The timeout covers a node that has stopped meanwhile.
+    /// Waits while the gate is shut. The timeout bounds each call, also if the node stops meanwhile.
     pub(crate) async fn pass(&self) {
         if self.is_shut() {
             // Boxed, so that the future of a write that does not wait is small.

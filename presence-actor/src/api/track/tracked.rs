@@ -83,10 +83,10 @@ impl ClusterPresence {
         login: Login,
     ) -> Result<Tracked> {
         let hash_key = topic_key(topic);
-        let written = self
+        let mut written = self
             .begin_write(|replica, _, now| replica.track_login(login, &hash_key, key, meta, now))?;
-        let tracked = Tracked::confirm(self, hash_key, written).await?;
-        self.shared().write_gate.pass().await;
+        let tracked = Tracked::guard(self, hash_key, &mut written.value);
+        self.confirm_with_gate(Ok(written), true).await?;
         Ok(tracked)
     }
 }
@@ -98,28 +98,29 @@ impl Tracked {
         key: &[u8],
         meta: &[u8],
     ) -> Result<Self> {
-        let written = presence.begin_write(|replica, owner, now| {
+        let mut written = presence.begin_write(|replica, owner, now| {
             replica.track(ephemeral_owner(owner), &hash_key, key, meta, now)
         })?;
-        Self::confirm(presence, hash_key, written).await
-    }
-
-    async fn confirm(
-        presence: &ClusterPresence,
-        hash_key: Bytes,
-        mut written: PendingWrite<(StoredRef, Bytes)>,
-    ) -> Result<Self> {
-        let (reference, field) = (written.value.0, std::mem::take(&mut written.value.1));
-        // From here on the guard removes the entry, also when the confirmation fails or the caller
-        // drops this future.
-        let location = Location {
-            hash_key: Vec::from(hash_key).into(),
-            field: Vec::from(field).into(),
-        };
-        let entry = Entry::Replica(ReplicaEntry::new(presence, location, false));
-        let tracked = Self { reference, entry };
+        let tracked = Self::guard(presence, hash_key, &mut written.value);
         presence.confirm(Ok(written)).await?;
         Ok(tracked)
+    }
+
+    /// Call it before the write is confirmed, so that the guard removes the entry if the confirmation
+    /// fails or the caller drops its future.
+    fn guard(
+        presence: &ClusterPresence,
+        hash_key: Bytes,
+        (reference, field): &mut (StoredRef, Bytes),
+    ) -> Self {
+        let location = Location {
+            hash_key: Vec::from(hash_key).into(),
+            field: Vec::from(std::mem::take(field)).into(),
+        };
+        Self {
+            reference: *reference,
+            entry: Entry::Replica(ReplicaEntry::new(presence, location, false)),
+        }
     }
 
     /// The guard of a seat whose session the core has written.

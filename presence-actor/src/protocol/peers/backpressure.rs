@@ -3,9 +3,9 @@
 //! A write returns before any peer has it, and each node applies the writes of all others. Without this,
 //! nodes that write in loops would build a backlog behind which every change of a roster waits.
 //!
-//! A node *marks* its log from time to time, and asks for acknowledgements. If most peers take long for a
-//! mark, its writers wait until all peers but one have caught up. Invariant: no single peer, and no peer that
-//! sends nothing, makes a writer wait. Such a peer falls behind by up to `oplog_bytes`.
+//! From time to time a node takes a *sample*: it asks its peers to acknowledge its latest write. If most of
+//! them are slow to, its writers wait until all peers but one have caught up. Invariant: no single peer, and no
+//! peer that sends nothing, makes a writer wait. Such a peer falls behind by up to `oplog_bytes`.
 
 use std::time::Duration;
 
@@ -15,15 +15,15 @@ use headcount_cluster::primitives::knobs::Knob;
 use super::{PATIENCE, Peer, Peers};
 use crate::protocol::Replica;
 
-/// A mark follows the previous one after this many operations, or after [`BYTES_PER_MARK`].
-const OPS_PER_MARK: usize = 256;
+/// A sample follows the previous one after this many operations, or after [`BYTES_PER_SAMPLE`].
+const OPS_PER_SAMPLE: usize = 256;
 
-const BYTES_PER_MARK: usize = 1 << 20;
+const BYTES_PER_SAMPLE: usize = 1 << 20;
 
-/// The shortest time between two marks.
-const MARK_INTERVAL: Duration = Duration::from_millis(10);
+/// The shortest time between two samples.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long most peers may take for a mark, beyond their shortest round trip.
+/// How long most peers may take for a sample, beyond their shortest round trip.
 const MAX_DELAY: Duration = Duration::from_millis(50);
 
 /// A peer that has sent nothing for this long, beyond its shortest round trip, is paused or cut off.
@@ -31,14 +31,14 @@ const MAX_SILENCE: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(super) struct Backpressure {
-    mark: Mark,
+    sample: Sample,
     stage: Stage,
     /// Silence is measured up to this, because an overloaded node has yet to read the later frames.
     updated_at: WallMs,
 }
 
 #[derive(Debug, Default)]
-struct Mark {
+struct Sample {
     seq: u64,
     logged_bytes: usize,
     at: WallMs,
@@ -48,32 +48,34 @@ struct Mark {
 enum Stage {
     #[default]
     Idle,
-    /// Most peers have yet to acknowledge the mark.
+    /// Most peers have yet to acknowledge the sample.
     Measuring,
-    /// Writers wait until the mark is acknowledged, but for a minority of the peers at most [`PATIENCE`].
+    /// Writers wait until the sample is acknowledged, but for a minority of the peers at most [`PATIENCE`].
     Draining,
 }
 
 impl Peers {
-    /// Returns whether writers must wait.
-    pub(crate) fn update_backpressure(&mut self, replica: &Replica, now: WallMs) -> bool {
+    pub(crate) fn must_writers_wait(&self) -> bool {
+        self.backpressure.stage == Stage::Draining
+    }
+
+    pub(crate) fn update_backpressure(&mut self, replica: &Replica, now: WallMs) {
         let next = self.next_stage(replica, now);
         self.backpressure.updated_at = now;
         if std::mem::replace(&mut self.backpressure.stage, next) != next && next != Stage::Idle {
             let seq = replica.last_seq();
-            self.backpressure.mark = Mark {
+            self.backpressure.sample = Sample {
                 seq,
                 logged_bytes: replica.logged_bytes(),
                 at: now,
             };
             self.request_acks_of(seq);
         }
-        next == Stage::Draining
     }
 
     fn next_stage(&self, replica: &Replica, now: WallMs) -> Stage {
         let Backpressure {
-            mark,
+            sample,
             stage,
             updated_at,
         } = &self.backpressure;
@@ -88,25 +90,25 @@ impl Peers {
                 let silence = Duration::from_millis(updated_at.since_ms(it.link.last_frame_at));
                 silence < MAX_SILENCE + it.response_times.distance()
             };
-            ready().filter(move |it| it.applied < mark.seq && responds(it))
+            ready().filter(move |it| it.applied < sample.seq && responds(it))
         };
         let are_most = |count: usize| count > 1 && 2 * count > ready().count();
         match stage {
             Stage::Idle => {
                 // A new incarnation numbers its writes from the start.
-                let ops = replica.last_seq().abs_diff(mark.seq) as usize;
-                let is_due = ops >= Knob::OpsPerMark.cap(OPS_PER_MARK)
-                    || replica.logged_bytes().wrapping_sub(mark.logged_bytes) >= BYTES_PER_MARK;
-                if is_due && since(mark.at) >= MARK_INTERVAL && ready().count() > 1 {
+                let ops = replica.last_seq().abs_diff(sample.seq) as usize;
+                let is_due = ops >= Knob::OpsPerSample.cap(OPS_PER_SAMPLE)
+                    || replica.logged_bytes().wrapping_sub(sample.logged_bytes) >= BYTES_PER_SAMPLE;
+                if is_due && since(sample.at) >= SAMPLE_INTERVAL && ready().count() > 1 {
                     Stage::Measuring
                 } else {
                     Stage::Idle
                 }
             }
-            _ if mark.seq > replica.last_seq() => Stage::Idle,
+            _ if sample.seq > replica.last_seq() => Stage::Idle,
             Stage::Measuring => {
                 let is_late =
-                    |it: &&Peer| since(mark.at) >= MAX_DELAY + it.response_times.distance();
+                    |it: &&Peer| since(sample.at) >= MAX_DELAY + it.response_times.distance();
                 if are_most(behind().filter(is_late).count()) {
                     Stage::Draining
                 } else if are_most(behind().count()) {
@@ -117,7 +119,7 @@ impl Peers {
             }
             Stage::Draining => {
                 let count = behind().count();
-                if are_most(count) || count > 1 && since(mark.at) < PATIENCE {
+                if are_most(count) || count > 1 && since(sample.at) < PATIENCE {
                     Stage::Draining
                 } else {
                     Stage::Idle

@@ -28,7 +28,11 @@ impl State {
 
     /// Returns whether writers must wait for the peers to catch up.
     pub(crate) fn update_backpressure(&mut self, now: WallMs) -> bool {
-        self.peers.update_backpressure(&self.replica, now)
+        let were_waiting = self.peers.must_writers_wait();
+        self.peers.update_backpressure(&self.replica, now);
+        let must_wait = self.peers.must_writers_wait();
+        self.stats.write_pauses += u64::from(must_wait && !were_waiting);
+        must_wait
     }
 
     /// The next few frames of the ordered stream to a peer; none while large messages wait.

@@ -170,6 +170,7 @@ fn writers_that_outrun_all_peers_wait_and_the_backlog_stays_bounded() {
             }
             let written = world.node("n0").stats().presence.local_ops;
             assert!(written > 1_000, "the links were used for only {written}");
+            assert!(world.node("n0").stats().presence.write_pauses > 0);
         });
     }
 }
@@ -198,5 +199,6 @@ fn the_writers_of_a_node_that_is_cut_off_wait_once_and_briefly() {
         world.partition(&["n0"], &["n1", "n2"]);
         world.run_for(secs(3));
         assert!(waited.get() < 400 * MS, "{waited:?}");
+        assert_eq!(world.node("n0").stats().presence.write_pauses, 1);
     });
 }
