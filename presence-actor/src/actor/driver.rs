@@ -104,7 +104,7 @@ impl Protocol<'_> {
         work() now -> bool;
         take_deferred_drop() -> Option<impl Send + use<>>;
         // Output
-        update_backpressure() now -> bool;
+        update_backpressure(has_unread_frames: bool) now -> bool;
         peers_with_output() -> Vec<Origin>;
         begin_hold() now -> Option<Duration>;
         end_hold();

@@ -7,6 +7,7 @@
 //! a simulation.
 //!
 //! - `driver`: its exclusive right to run the protocols
+//! - `inbox`: the cluster's events
 //! - `lifecycle`: the node's messages to it
 //! - `messages`, `mailbox`: the applications' messages, and how it handles them
 //! - `disk`: what the disk writers take from the state
@@ -15,15 +16,16 @@
 
 mod disk;
 mod driver;
+mod inbox;
 mod lifecycle;
 mod mailbox;
 mod messages;
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use actix::dev::channel::{AddressReceiver, channel};
@@ -31,7 +33,6 @@ use actix::{
     Actor, ActorFutureExt as _, Addr, AsyncContext, Context, StreamHandler, WrapFuture as _,
 };
 use bytes::Bytes;
-use futures::Stream;
 use headcount_cluster::primitives::codec::CodecError;
 use headcount_cluster::{
     Class, ClusterEvent, GoneReason, Link, LinkSendError, Member, MemberState, Origin,
@@ -56,9 +57,6 @@ use crate::pubsub::direct::DirectEvent;
 /// How long the leader asks only its fastest followers to confirm reads. It is the longest delay that
 /// one of them can cause.
 pub const READ_QUORUM_LIFETIME: Duration = Duration::from_millis(4);
-
-/// Maximum number of cluster events handled in one batch.
-const MAX_EVENT_BATCH: usize = 64;
 
 /// A frame below this size typically holds one call or a few operations.
 const SMALL_FRAME_BYTES: usize = 256;
@@ -108,6 +106,8 @@ pub struct PresenceActor {
     node: String,
     links: BTreeMap<Origin, Link>,
     cluster: Option<mpsc::Receiver<ClusterEvent>>,
+    /// Whether frames arrive faster than they are applied. The inbox sets it.
+    has_unread_frames: Rc<Cell<bool>>,
     notify: mpsc::UnboundedSender<PresenceEvent>,
     /// Callback for messages on direct topics.
     on_direct: Box<dyn Fn(DirectEvent)>,
@@ -148,6 +148,7 @@ impl PresenceActor {
             node,
             links: BTreeMap::new(),
             cluster: Some(cluster),
+            has_unread_frames: Rc::default(),
             notify,
             on_direct,
             last_sender: None,
@@ -193,7 +194,7 @@ impl PresenceActor {
         self.shared().yield_to_loops();
         let (writers_wait, mut pending_peers, hold, has_read_quorum) = self.driver.drive(|core| {
             (
-                core.update_backpressure(),
+                core.update_backpressure(self.has_unread_frames.get()),
                 core.peers_with_output(),
                 core.begin_hold(),
                 core.has_read_quorum(),
@@ -484,7 +485,8 @@ impl Actor for PresenceActor {
 
     fn started(&mut self, context: &mut Self::Context) {
         if let Some(events) = self.cluster.take() {
-            context.add_stream(batches_of(events));
+            let inbox = inbox::Inbox::new(events, Rc::clone(&self.has_unread_frames));
+            context.add_stream(inbox.into_batches());
         }
         if let Some(mailbox) = self.mailbox.take() {
             context.add_stream(mailbox);
@@ -524,22 +526,6 @@ impl StreamHandler<Vec<ClusterEvent>> for PresenceActor {
             });
         }
     }
-}
-
-/// The events that are ready together. Most batches have one, and `ready_chunks` would allocate a full one.
-fn batches_of(mut events: mpsc::Receiver<ClusterEvent>) -> impl Stream<Item = Vec<ClusterEvent>> {
-    futures::stream::poll_fn(move |context| {
-        let Some(first) = std::task::ready!(events.poll_recv(context)) else {
-            return Poll::Ready(None);
-        };
-        let mut batch = vec![first];
-        while batch.len() < MAX_EVENT_BATCH
-            && let Poll::Ready(Some(event)) = events.poll_recv(context)
-        {
-            batch.push(event);
-        }
-        Poll::Ready(Some(batch))
-    })
 }
 
 fn is_messages(event: &ClusterEvent) -> bool {

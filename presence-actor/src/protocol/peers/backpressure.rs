@@ -33,8 +33,9 @@ const MAX_SILENCE: Duration = Duration::from_millis(250);
 pub(super) struct Backpressure {
     sample: Sample,
     stage: Stage,
-    /// Silence is measured up to this, because an overloaded node has yet to read the later frames.
-    updated_at: WallMs,
+    /// The last update at which no frames were waiting. Silence is measured up to this, because an
+    /// overloaded node has yet to read the later frames.
+    read_until: WallMs,
 }
 
 #[derive(Debug, Default)]
@@ -59,9 +60,16 @@ impl Peers {
         self.backpressure.stage == Stage::Draining
     }
 
-    pub(crate) fn update_backpressure(&mut self, replica: &Replica, now: WallMs) {
+    pub(crate) fn update_backpressure(
+        &mut self,
+        replica: &Replica,
+        has_unread_frames: bool,
+        now: WallMs,
+    ) {
         let next = self.next_stage(replica, now);
-        self.backpressure.updated_at = now;
+        if !has_unread_frames {
+            self.backpressure.read_until = now;
+        }
         if std::mem::replace(&mut self.backpressure.stage, next) != next && next != Stage::Idle {
             let seq = replica.last_seq();
             self.backpressure.sample = Sample {
@@ -77,7 +85,7 @@ impl Peers {
         let Backpressure {
             sample,
             stage,
-            updated_at,
+            read_until,
         } = &self.backpressure;
         let since = |then: WallMs| Duration::from_millis(now.0.abs_diff(then.0));
         // A peer without a cursor gets no pushes, so it does not gain from a wait.
@@ -87,7 +95,7 @@ impl Peers {
         };
         let behind = || {
             let responds = |it: &Peer| {
-                let silence = Duration::from_millis(updated_at.since_ms(it.link.last_frame_at));
+                let silence = Duration::from_millis(read_until.since_ms(it.link.last_frame_at));
                 silence < MAX_SILENCE + it.response_times.distance()
             };
             ready().filter(move |it| it.applied < sample.seq && responds(it))

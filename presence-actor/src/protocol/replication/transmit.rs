@@ -27,9 +27,10 @@ impl State {
     }
 
     /// Returns whether writers must wait for the peers to catch up.
-    pub(crate) fn update_backpressure(&mut self, now: WallMs) -> bool {
+    pub(crate) fn update_backpressure(&mut self, has_unread_frames: bool, now: WallMs) -> bool {
         let were_waiting = self.peers.must_writers_wait();
-        self.peers.update_backpressure(&self.replica, now);
+        self.peers
+            .update_backpressure(&self.replica, has_unread_frames, now);
         let must_wait = self.peers.must_writers_wait();
         self.stats.write_pauses += u64::from(must_wait && !were_waiting);
         must_wait

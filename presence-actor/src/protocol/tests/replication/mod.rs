@@ -1,5 +1,6 @@
 //! Replication between nodes, from startup to garbage collection.
 
+mod backpressure;
 pub(super) mod catching_up;
 mod clock_jumps;
 mod cluster_size;
