@@ -296,12 +296,15 @@ impl CoreWorld {
 
     // ---- processes
 
-    /// Starts a process. Returns `false` if one is already running.
+    /// Starts a process. Returns `false` if one is already running. As in the full world, one that is
+    /// still leaving is killed.
     fn start(&mut self, node: u32) -> bool {
-        let machine = &mut self.machines[node as usize];
-        if machine.process.is_some() {
+        let process = self.machines[node as usize].process.as_ref();
+        if process.is_some_and(|it| !it.is_leaving()) {
             return false;
         }
+        self.end_process(node);
+        let machine = &mut self.machines[node as usize];
         machine.has_power = true;
         machine.starts += 1;
         self.last_process_id += 1;

@@ -159,6 +159,10 @@ impl Process {
         self.core.links().map(|link| link.peer().clone()).collect()
     }
 
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaving.is_some()
+    }
+
     /// Whether it has left, or was superseded.
     pub(crate) fn has_ended(&self) -> bool {
         self.has_ended

@@ -309,6 +309,16 @@ fn a_restarted_process_replaces_its_predecessor_and_catches_up() {
 }
 
 #[test]
+fn a_start_replaces_a_process_that_is_still_leaving() {
+    let mut world = world(3);
+    let before = world.probe(1).unwrap().me;
+    world.inject(&Fault::Leave { node: 1 });
+    world.inject(&Fault::Start { node: 1 });
+    world.settle();
+    assert!(world.probe(1).unwrap().me.incarnation > before.incarnation);
+}
+
+#[test]
 fn incarnations_increase_even_if_the_clock_is_set_back_across_a_restart() {
     let mut world = world(3);
     let before = world.probe(1).unwrap().me;
