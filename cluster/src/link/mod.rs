@@ -28,7 +28,14 @@ use crate::primitives::knobs::Knob;
 use crate::primitives::member::Member;
 use direct_write::DirectWriter;
 pub use frame::Class;
+use frame::ControlFrame;
 use outbox::Outbox;
+
+/// A link that has received this much since it last sent anything answers with a heartbeat.
+const ANSWER_BYTES: usize = 4 << 10;
+
+/// The shortest time between such a heartbeat and the previous write.
+const ANSWER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A handle for sending to one peer. Clones refer to the same link.
 #[derive(Clone)]
@@ -46,7 +53,9 @@ struct LinkInner {
     stopped: Notify,
     is_leave_acked: Cell<bool>,
     last_received: Cell<Duration>,
+    has_received: Cell<bool>,
     last_sent: Cell<Duration>,
+    unanswered_bytes: Cell<usize>,
     max_payload_bytes: usize,
 }
 
@@ -73,7 +82,9 @@ impl Link {
                 stopped: Notify::new(),
                 is_leave_acked: Cell::new(false),
                 last_received: Cell::new(now),
+                has_received: Cell::new(false),
                 last_sent: Cell::new(now),
+                unanswered_bytes: Cell::new(0),
                 max_payload_bytes: config.max_frame_bytes - frame::CLASS_BYTES,
             }),
         }
@@ -163,6 +174,24 @@ impl Link {
     /// Records that data was received.
     pub fn record_received(&self, now: Duration) {
         self.inner.last_received.set(now);
+        self.inner.has_received.set(true);
+    }
+
+    /// Returns whether any bytes have arrived since the last call, even a part of a frame.
+    pub fn take_has_received(&self) -> bool {
+        self.inner.has_received.take()
+    }
+
+    /// Counts received bytes, and queues a heartbeat if this end has been silent for long. On a
+    /// saturated link, the sender's requests wait behind its data, so it cannot ask for a sign of life.
+    pub(crate) fn answer_received(&self, bytes: usize, now: Duration) {
+        let unanswered = &self.inner.unanswered_bytes;
+        unanswered.update(|it| it.saturating_add(bytes));
+        if unanswered.get() >= ANSWER_BYTES && now >= self.last_sent() + ANSWER_INTERVAL {
+            self.outbox_mut().push_control(&ControlFrame::Heartbeat);
+            self.record_sent(now);
+            self.wake_sender();
+        }
     }
 
     /// When data was last received.
@@ -173,6 +202,7 @@ impl Link {
     /// Records that data was sent.
     pub fn record_sent(&self, now: Duration) {
         self.inner.last_sent.set(now);
+        self.inner.unanswered_bytes.set(0);
     }
 
     /// When data was last sent.

@@ -83,10 +83,14 @@ async fn read(hub: &Rc<Hub>, link: &Link, mut reader: ReadHalf<Box<dyn Stream>>)
     let mut decoder = FrameDecoder::new(hub.config.max_frame_bytes);
     loop {
         let received = reader.read_buf(decoder.read_buffer()).await;
-        link.record_received(hub.now());
+        let now = hub.now();
+        link.record_received(now);
         match received {
             Ok(0) => return SessionEnd::Lost("the peer closed the connection".to_owned()),
-            Ok(bytes) => hub.update_stats(|stats| stats.bytes_in += bytes as u64),
+            Ok(bytes) => {
+                hub.update_stats(|stats| stats.bytes_in += bytes as u64);
+                link.answer_received(bytes, now);
+            }
             Err(error) => return SessionEnd::Lost(format!("reading failed: {error}")),
         }
         match deliver(hub, link, &mut decoder).await {

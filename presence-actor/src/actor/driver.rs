@@ -95,6 +95,7 @@ impl Protocol<'_> {
         // Membership and frames
         handle_cluster(event: &ClusterEvent) now;
         handle_frame(from: Origin, payload: &Bytes) now -> Result<(), CodecError>;
+        record_bytes(from: Origin) now;
         handle_backlog() now -> Result<bool, CodecError>;
         drive_atomic() now;
         has_atomic_work() -> bool;

@@ -20,16 +20,19 @@ const TURN_BYTES: usize = FRAME_TARGET_BYTES / 2;
 pub(super) struct Inbox {
     events: mpsc::Receiver<ClusterEvent>,
     turn_bytes: usize,
-    is_behind: Rc<Cell<bool>>,
+    has_unread_frames: Rc<Cell<bool>>,
 }
 
 impl Inbox {
-    /// `is_behind` is set from a full turn until the links have had theirs and delivered nothing.
-    pub(super) fn new(events: mpsc::Receiver<ClusterEvent>, is_behind: Rc<Cell<bool>>) -> Self {
+    /// `has_unread_frames` is set from a full turn until the links have had theirs and delivered nothing.
+    pub(super) fn new(
+        events: mpsc::Receiver<ClusterEvent>,
+        has_unread_frames: Rc<Cell<bool>>,
+    ) -> Self {
         Self {
             events,
             turn_bytes: 0,
-            is_behind,
+            has_unread_frames,
         }
     }
 
@@ -47,7 +50,7 @@ impl Inbox {
         }
         if self.events.is_empty() {
             self.turn_bytes = 0;
-            self.is_behind.set(false);
+            self.has_unread_frames.set(false);
         }
         let first = self.events.recv().await?;
         self.turn_bytes += frame_bytes(&first);
@@ -60,7 +63,7 @@ impl Inbox {
             batch.push(event);
         }
         if self.turn_bytes >= TURN_BYTES {
-            self.is_behind.set(true);
+            self.has_unread_frames.set(true);
         }
         Some(batch)
     }
@@ -82,7 +85,7 @@ mod tests {
 
     use super::*;
 
-    /// The length of each poll's batch, or `None` if it was pending, and whether the inbox was then behind.
+    /// The length of each poll's batch, or `None` if it was pending, and whether frames were then unread.
     fn poll(frames: usize, bytes: usize, times: usize) -> Vec<(Option<usize>, bool)> {
         let (sender, receiver) = mpsc::channel(frames);
         for _ in 0..frames {
@@ -93,11 +96,11 @@ mod tests {
             };
             sender.try_send(frame).unwrap();
         }
-        let is_behind = Rc::new(Cell::new(false));
-        let mut batches = pin!(Inbox::new(receiver, Rc::clone(&is_behind)).into_batches());
+        let has_unread_frames = Rc::new(Cell::new(false));
+        let mut batches = pin!(Inbox::new(receiver, Rc::clone(&has_unread_frames)).into_batches());
         let poll = |_| {
             let batch = batches.next().now_or_never().flatten();
-            (batch.map(|it| it.len()), is_behind.get())
+            (batch.map(|it| it.len()), has_unread_frames.get())
         };
         (0..times).map(poll).collect()
     }

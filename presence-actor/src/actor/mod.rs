@@ -193,6 +193,11 @@ impl PresenceActor {
     fn flush(&mut self, context: &mut Context<Self>) {
         self.shared().yield_to_loops();
         let (writers_wait, mut pending_peers, hold, has_read_quorum) = self.driver.drive(|core| {
+            for (origin, link) in &self.links {
+                if link.take_has_received() {
+                    core.record_bytes(*origin);
+                }
+            }
             (
                 core.update_backpressure(self.has_unread_frames.get()),
                 core.peers_with_output(),

@@ -115,7 +115,7 @@ pub struct Stats {
     pub client_evictions: u64,
     /// Gauge: whole seconds that this node takes to apply the writes that its peers have applied.
     pub replication_lag_seconds: u64,
-    /// Counter: times that asynchronous writers had to wait, because most peers had fallen behind.
+    /// Counter: times that asynchronous writes were paused, because most peers had fallen behind.
     pub write_pauses: u64,
 }
 

@@ -128,6 +128,6 @@ pub(crate) fn entries(NodeStats { presence, cluster }: &NodeStats) -> Vec<StatEn
         replication_lag_seconds = presence.replication_lag_seconds => headcount_replication_lag_seconds
             "Time that this node takes to apply the writes that its peers have applied.",
         write_pauses = presence.write_pauses => headcount_write_pauses_total
-            "Times that asynchronous writers had to wait, because most peers had fallen behind.",
+            "Times that asynchronous writes were paused, because most peers had fallen behind.",
     }
 }

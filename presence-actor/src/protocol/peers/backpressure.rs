@@ -6,11 +6,13 @@
 //! From time to time a node takes a *sample*: it asks its peers to acknowledge its latest write. If most of
 //! them are slow to, its writers wait until all peers but one have caught up. Invariant: no single peer, and no
 //! peer that sends nothing, makes a writer wait. Such a peer falls behind by up to `oplog_bytes`.
+//!
+//! A peer behind a saturated link acknowledges rarely, but its end of the link answers data with heartbeats.
 
 use std::time::Duration;
 
-use headcount_cluster::WallMs;
 use headcount_cluster::primitives::knobs::Knob;
+use headcount_cluster::{Origin, WallMs};
 
 use super::{PATIENCE, Peer, Peers};
 use crate::protocol::Replica;
@@ -28,6 +30,10 @@ const MAX_DELAY: Duration = Duration::from_millis(50);
 
 /// A peer that has sent nothing for this long, beyond its shortest round trip, is paused or cut off.
 const MAX_SILENCE: Duration = Duration::from_millis(250);
+
+/// A peer may also be silent for as long as it has been heard since the sample, up to this. That shows a
+/// saturated link, on which each retransmission would otherwise let the writers add to the backlog.
+const MAX_EARNED_SILENCE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Backpressure {
@@ -55,9 +61,25 @@ enum Stage {
     Draining,
 }
 
+impl Backpressure {
+    fn is_silent(&self, peer: &Peer) -> bool {
+        let heard_at = peer.link.last_frame_at.max(peer.link.last_bytes_at);
+        let earned = Duration::from_millis(heard_at.since_ms(self.sample.at));
+        Duration::from_millis(self.read_until.since_ms(heard_at))
+            >= MAX_SILENCE + peer.response_times.distance() + earned.min(MAX_EARNED_SILENCE)
+    }
+}
+
 impl Peers {
     pub(crate) fn must_writers_wait(&self) -> bool {
         self.backpressure.stage == Stage::Draining
+    }
+
+    /// Records that bytes have arrived on a peer's link.
+    pub(crate) fn record_bytes(&mut self, from: Origin, now: WallMs) {
+        if let Some(peer) = self.by_origin.get_mut(&from) {
+            peer.link.last_bytes_at = now;
+        }
     }
 
     pub(crate) fn update_backpressure(
@@ -82,24 +104,15 @@ impl Peers {
     }
 
     fn next_stage(&self, replica: &Replica, now: WallMs) -> Stage {
-        let Backpressure {
-            sample,
-            stage,
-            read_until,
-        } = &self.backpressure;
+        let Backpressure { sample, stage, .. } = &self.backpressure;
         let since = |then: WallMs| Duration::from_millis(now.0.abs_diff(then.0));
         // A peer without a cursor gets no pushes, so it does not gain from a wait.
         let ready = || {
             self.counted()
                 .filter(|it| it.ready && it.link.cursor.is_some())
         };
-        let behind = || {
-            let responds = |it: &Peer| {
-                let silence = Duration::from_millis(read_until.since_ms(it.link.last_frame_at));
-                silence < MAX_SILENCE + it.response_times.distance()
-            };
-            ready().filter(move |it| it.applied < sample.seq && responds(it))
-        };
+        let behind =
+            || ready().filter(|it| it.applied < sample.seq && !self.backpressure.is_silent(it));
         let are_most = |count: usize| count > 1 && 2 * count > ready().count();
         match stage {
             Stage::Idle => {

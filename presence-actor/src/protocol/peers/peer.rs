@@ -151,6 +151,8 @@ pub(crate) struct PeerLink {
     /// Whether all of that set has arrived.
     pub(crate) has_interest: bool,
     pub(crate) last_frame_at: WallMs,
+    /// When the shell last reported any bytes, such as a heartbeat or a part of a frame.
+    pub(super) last_bytes_at: WallMs,
     /// The bytes that have arrived since the response time was last measured.
     pub(crate) received_bytes: usize,
     /// When the unanswered probe was sent.

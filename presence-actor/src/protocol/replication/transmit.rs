@@ -26,6 +26,11 @@ impl State {
         self.peers.end_hold();
     }
 
+    /// Records that bytes have arrived from a peer, which need not complete a frame.
+    pub(crate) fn record_bytes(&mut self, from: Origin, now: WallMs) {
+        self.peers.record_bytes(from, now);
+    }
+
     /// Returns whether writers must wait for the peers to catch up.
     pub(crate) fn update_backpressure(&mut self, has_unread_frames: bool, now: WallMs) -> bool {
         let were_waiting = self.peers.must_writers_wait();

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use headcount::{Node, Presence as _};
-use headcount_simulations::{Simulation, World};
+use headcount_simulations::{Simulation, World, seeds};
 use tokio::time::{Instant, sleep};
 
 use crate::inspect::secs;
@@ -147,30 +147,66 @@ fn start_writer(world: &mut World, writes: Writes) -> Rc<Cell<Duration>> {
     waited
 }
 
-fn with_slow_links(slow: &[&str], scenario: impl FnOnce(&mut World) + Send) {
+fn with_slow_links(
+    simulation: Simulation,
+    slow: &[&str],
+    scenario: impl FnOnce(&mut World) + Send,
+) {
     let limit =
         |simulation: Simulation, name: &&str| simulation.bandwidth(name, SLOW_BYTES_PER_SECOND);
-    let simulation = slow.iter().fold(Simulation::new(1).nodes(3), limit);
-    simulation.run(|world| {
+    slow.iter().fold(simulation, limit).run(|world| {
         world.start_all();
         world.settle();
         scenario(world);
     });
 }
 
+/// Runs for a minute, in which the slow links must be used and the backlog must stay below a limit.
+fn check_backlog(world: &mut World, limit: u64) {
+    for _ in 0..1_200 {
+        world.run_for(50 * MS);
+        let stats = world.node("n0").stats().presence;
+        assert!(stats.unconfirmed_ops < limit, "{}", stats.unconfirmed_ops);
+    }
+    let written = world.node("n0").stats().presence.local_ops;
+    assert!(written > 12_000, "the links were used for only {written}");
+    assert!(world.node("n0").stats().presence.write_pauses > 0);
+}
+
 #[test]
 fn writers_that_outrun_all_peers_wait_and_the_backlog_stays_bounded() {
-    for writes in [Writes::Data, Writes::Metadata] {
-        with_slow_links(&["n1", "n2"], |world| {
-            start_writer(world, writes);
-            for _ in 0..100 {
-                world.run_for(50 * MS);
-                let stats = world.node("n0").stats().presence;
-                assert!(stats.unconfirmed_ops < 1_000, "{}", stats.unconfirmed_ops);
+    for seed in seeds(0..2) {
+        for writes in [Writes::Data, Writes::Metadata] {
+            with_slow_links(Simulation::new(seed).nodes(3), &["n1", "n2"], |world| {
+                start_writer(world, writes);
+                check_backlog(world, 1_000);
+            });
+        }
+    }
+}
+
+#[test]
+fn the_backlog_stays_bounded_in_a_larger_cluster_whose_peers_send_few_vectors() {
+    for seed in seeds(0..1) {
+        let simulation = Simulation::new(seed).nodes(6);
+        with_slow_links(simulation, &["n1", "n2", "n3", "n4", "n5"], |world| {
+            start_writer(world, Writes::Data);
+            check_backlog(world, 1_000);
+        });
+    }
+}
+
+#[test]
+fn the_backlog_stays_bounded_on_full_links_that_lose_packets() {
+    for seed in seeds(0..2) {
+        with_slow_links(Simulation::new(seed).nodes(3), &["n1", "n2"], |world| {
+            for peer in ["n1", "n2"] {
+                world.lose("n0", peer, 1);
+                world.lose(peer, "n0", 1);
             }
-            let written = world.node("n0").stats().presence.local_ops;
-            assert!(written > 1_000, "the links were used for only {written}");
-            assert!(world.node("n0").stats().presence.write_pauses > 0);
+            start_writer(world, Writes::Data);
+            // A retransmission at the start of a pause ends it, because that looks like a partition.
+            check_backlog(world, 4_000);
         });
     }
 }
@@ -181,7 +217,7 @@ fn one_slow_peer_makes_no_writer_wait_and_synchronous_writes_never_do() {
         (&["n2"][..], Writes::Data),
         (&["n1", "n2"], Writes::Synchronous),
     ] {
-        with_slow_links(slow, |world| {
+        with_slow_links(Simulation::new(1).nodes(3), slow, |world| {
             let waited = start_writer(world, writes);
             world.run_for(secs(2));
             assert!(world.node("n0").stats().presence.unconfirmed_ops > 1_000);
@@ -192,7 +228,7 @@ fn one_slow_peer_makes_no_writer_wait_and_synchronous_writes_never_do() {
 
 #[test]
 fn the_writers_of_a_node_that_is_cut_off_wait_once_and_briefly() {
-    with_slow_links(&[], |world| {
+    with_slow_links(Simulation::new(1).nodes(3), &[], |world| {
         let waited = start_writer(world, Writes::Data);
         world.run_for(secs(1));
         assert_eq!(waited.get(), Duration::ZERO);
