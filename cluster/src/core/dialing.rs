@@ -28,8 +28,9 @@ const UNLINKED_WARNING_DELAY: Duration = Duration::from_secs(6);
 /// How long a node waits for the other node to dial before it dials too.
 const REVERSE_DIAL_DELAY: Duration = Duration::from_secs(2);
 
-/// The window in which two nodes' dials to each other count as simultaneous.
-const SIMULTANEOUS_DIAL_WINDOW: Duration = Duration::from_secs(1);
+/// The window in which two nodes' dials to each other count as simultaneous. A dial that began during a
+/// partition arrives when TCP repeats it, a second or more later, and lasts for the default `connect_timeout`.
+const SIMULTANEOUS_DIAL_WINDOW: Duration = Duration::from_secs(2);
 
 /// The outcome of a dial.
 #[derive(Debug, Clone, PartialEq, Eq)]
