@@ -21,6 +21,10 @@ const MIN_PATIENCE_ROUNDS: u64 = 1;
 /// After so many rounds without a push, a link may be broken although it has not timed out yet.
 const SILENT_PUSH_ROUNDS: u64 = 5;
 
+/// For how long after its last new operation a stream that still arrives beyond a gap counts as being
+/// rewound. The operations that were in flight precede the repeated ones.
+const MAX_REWIND_ROUNDS: u64 = 4 * STALL_TIMEOUT_ROUNDS;
+
 /// The timeout of a request without any reply, which doubles after each timeout, this many times. A
 /// fetch also gets twice the time that the last one took, because its reply may be one large frame.
 const REQUEST_TIMEOUT_ROUNDS: u64 = 2;
@@ -414,7 +418,10 @@ impl Stream {
     /// Whether for a long time no new operation has arrived, nor anything that a reply is queued behind.
     pub(super) fn is_stuck(&self, round: u64) -> bool {
         let queued = self.request.filter(|it| it.active_in > it.sent_in);
-        round >= queued.map_or(0, |it| it.active_in).max(self.advanced_in) + STALL_TIMEOUT_ROUNDS
+        let is_rewinding =
+            self.push == Push::Rewinding && round < self.advanced_in + MAX_REWIND_ROUNDS;
+        let active_in = (queued.map(|it| it.active_in)).max(is_rewinding.then_some(self.pushed_in));
+        round >= active_in.unwrap_or(0).max(self.advanced_in) + STALL_TIMEOUT_ROUNDS
     }
 
     /// How many operations of this size one fetch may ask for.
