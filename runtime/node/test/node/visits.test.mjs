@@ -107,8 +107,9 @@ test("a crashed node's sessions are away, and follow the connected ones", async 
     sessions.map((session) => Object.fromEntries(Object.entries(session).filter(([name]) => name !== "reference"))),
     [{ meta: "new" }, { meta: "old", away: true }],
   );
-  // Until then, a write that all nodes must confirm would wait for it.
   await until(async () => (await a.roster("crash").get("ann"))[1].away);
+  // A session can be away before its node is Down here. Until then, a write that all must confirm would wait for it.
+  await until(() => [a, b].every((node) => node.members().filter(({ state }) => state === "up").length === 2));
   follower.end();
 });
 
